@@ -44,7 +44,7 @@ pub fn key(id: &AccountId) -> String {
 
 /// Keeps only the realm settings that decide whether an account can be imported. All others get
 /// their defaults.
-fn import_relevant_rules(config: v1::RealmConfig) -> RealmConfig {
+fn rules_that_affect_imports(config: v1::RealmConfig) -> RealmConfig {
     RealmConfig {
         max_record_bytes: config.max_record_bytes,
         email_local_part_case_insensitive: config.email_local_part_case_insensitive,
@@ -120,7 +120,7 @@ impl ItemValidator {
         let config = realm.and_then(|realm| realm.config.clone());
         Ok(ItemValidator::new(
             options,
-            config.map(import_relevant_rules).unwrap_or_default(),
+            config.map(rules_that_affect_imports).unwrap_or_default(),
         ))
     }
 
@@ -247,7 +247,7 @@ impl SimulatedCluster {
             true => id.as_str().to_owned(),
             false => key(id),
         };
-        let is_known = self.seen.begin_account(&id);
+        let is_known = self.seen.set_current_account(&id);
         match options.mode {
             ImportMode::Create if is_known => {
                 return Err(Problem::refused(&Refusal::AccountExists, &request.operation));
@@ -347,7 +347,7 @@ mod tests {
         let created = v1::Reason::Unspecified;
         let taken = v1::Reason::IdentifierUnavailable;
         for (displace_unverified, displaced) in [(false, taken), (true, created)] {
-            let config = import_relevant_rules(v1::RealmConfig {
+            let config = rules_that_affect_imports(v1::RealmConfig {
                 max_record_bytes: 4_096,
                 displace_unverified,
                 ..v1::RealmConfig::default()

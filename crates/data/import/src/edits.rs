@@ -168,9 +168,9 @@ impl RemovalCounts {
                 *self.0.entry("restrictions_shortened").or_default() += 1;
             }
         }
-        for ((kind, had), (_, has)) in account_part_names(before)
+        for ((kind, had), (_, has)) in account_part_names_by_kind(before)
             .into_iter()
-            .zip(account_part_names(after))
+            .zip(account_part_names_by_kind(after))
         {
             for _ in had.iter().filter(|one| !has.contains(one)) {
                 *self.0.entry(kind).or_default() += 1;
@@ -180,7 +180,7 @@ impl RemovalCounts {
 }
 
 /// The names of an account's parts, by kind.
-fn account_part_names(account: &Account) -> [(&'static str, Vec<Vec<u8>>); 6] {
+fn account_part_names_by_kind(account: &Account) -> [(&'static str, Vec<Vec<u8>>); 6] {
     let bytes = |name: &String| name.clone().into_bytes();
     let fields = [
         ("display_name", &account.display_name),

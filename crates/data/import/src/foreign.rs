@@ -7,7 +7,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
 use holdfast_formats::Error;
-use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, Program, Service};
+use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, SourceProgram, Service};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::NamedEncoding;
 
@@ -92,7 +92,7 @@ enum SourceFormat {
     /// An identity service such as Auth0, with help text that describes its export files.
     Service(Service, &'static str),
     /// A CSV table, with the program that wrote it. `None`: the program is not specified.
-    Table(Option<&'static Program>),
+    Table(Option<&'static SourceProgram>),
     /// A JSON file from an unspecified program.
     Json,
 }
@@ -167,7 +167,7 @@ impl SourceFormatArgs {
     }
 
     /// Checks that a mapping for `file` can be written to `draft`, before the whole file is read.
-    pub(super) fn check_mapping_output(&self, file: &Path, draft: &Path) -> Result<(), Error> {
+    pub(super) fn check_can_write_mapping_draft(&self, file: &Path, draft: &Path) -> Result<(), Error> {
         self.check_mapping_file_allowed()?;
         if is_special_file(file) || is_special_file(draft) {
             return Err(Error::invalid(
@@ -196,7 +196,7 @@ impl SourceFormatArgs {
             if let Some(SourceFormat::Service(..)) = self.from {
                 rules.default_phone_region.clear();
             }
-            mapping.set_rules(&rules);
+            mapping.set_realm_rules(&rules);
         }
         mapping.users_in = self.users_in.clone().or(mapping.users_in.take());
         for (name, value) in &self.hash_settings {
@@ -216,12 +216,12 @@ impl SourceFormatArgs {
         let Some(writer) = self.from else {
             return Ok(Origin::Holdfast);
         };
-        match (writer, mapping.table_only_field()) {
+        match (writer, mapping.first_field_only_for_tables()) {
             (SourceFormat::Json, _) if is_special_file(file) && !mapping.is_confirmed() => Err(Error::invalid(
                 "--from json needs --mapping for a stream, whose paths are not known in advance",
             )
             .hint("save the stream or a part of it, and draft one with `holdfast import --dry-run --write-mapping FILE`")),
-            (SourceFormat::Json, _) => Ok(Records::json_origin(file, encoding, &mapping)?),
+            (SourceFormat::Json, _) => Ok(Records::build_origin_for_json_file(file, encoding, &mapping)?),
             (SourceFormat::Table(program), _) => {
                 mapping.program = program;
                 Ok(Origin::Table(Arc::new(mapping)))

@@ -14,8 +14,8 @@ use holdfast_formats::text::{self, NamedEncoding};
 use crate::dry_run::ItemValidator;
 use crate::lines::ConversionSettings;
 use crate::rejects::ensure_safe_to_overwrite;
-use crate::source::{Source, add_options_to_hint, ensure_different_files};
-use crate::survey::{ClaimSorter, Survey};
+use crate::source::{Source, add_user_options_to_hint, ensure_different_files};
+use crate::survey::{ClaimSorter, SurveyResults};
 use crate::{EditArgs, Mode, SourceFormatArgs};
 
 /// The input file, and the options for reading it.
@@ -44,7 +44,7 @@ pub struct Input {
     pub source: Source,
     /// The opened records, if the input is a file.
     opened: Option<Records>,
-    survey: Survey,
+    survey: SurveyResults,
 }
 
 impl Input {
@@ -54,7 +54,7 @@ impl Input {
         let InputOptions { file, foreign, .. } = &reading;
         let source = Source::from_path(file)?;
         if let Some(draft) = &reading.write_mapping {
-            foreign.check_mapping_output(file, draft)?;
+            foreign.check_can_write_mapping_draft(file, draft)?;
         }
         let mut mapping = foreign.mapping(realm.as_ref())?;
         (mapping.mirrors, mapping.drafts) = (reading.mode.mirrors(), reading.write_mapping.is_some());
@@ -69,10 +69,10 @@ impl Input {
             realm,
             source,
             opened: None,
-            survey: Survey::default(),
+            survey: SurveyResults::default(),
         };
         if let Source::File { .. } = input.source {
-            let records = input.open_records_with(|bytes| bytes)?;
+            let records = input.open_records_with_filter(|bytes| bytes)?;
             records.check_encoding(&input.reading.file)?;
             input.opened = Some(records);
         }
@@ -89,23 +89,23 @@ impl Input {
         advance: &dyn Fn(u64),
     ) -> Result<(), Error> {
         if let Some(mapping) = self.origin.mapping().filter(|_| self.opened.is_some()) {
-            let records = self.open_records_with(|bytes| bytes)?;
-            self.survey = Survey::scan(records, mapping, &self.reading, claims, say, advance)?;
+            let records = self.open_records_with_filter(|bytes| bytes)?;
+            self.survey = SurveyResults::scan(records, mapping, &self.reading, claims, say, advance)?;
         }
         Ok(())
     }
 
     /// Opens the records from the start. `filter` wraps the byte stream, for example to hash it.
     /// Refuses a table that does not fit the mode.
-    pub fn open_records_with(
+    pub fn open_records_with_filter(
         &self,
         filter: impl FnOnce(Box<dyn Read + Send>) -> Box<dyn Read + Send>,
     ) -> Result<Records, Error> {
         let InputOptions { file, encoding, .. } = &self.reading;
         let (name, bytes) = text::open(file)?;
         let records = Records::from_reader(name, filter(bytes), *encoding, self.origin.clone());
-        let records = records.map_err(|error| add_options_to_hint(error, file, std::env::args_os()))?;
-        self.reading.mode.check_table(records, self.reading.replace)
+        let records = records.map_err(|error| add_user_options_to_hint(error, file, std::env::args_os()))?;
+        self.reading.mode.check_suits_csv_table(records, self.reading.replace)
     }
 
     /// The unit in which records are numbered in messages: `line` or `item`.
@@ -140,9 +140,9 @@ impl Input {
     pub fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Error> {
         let records = match self.opened.take() {
             Some(records) => records,
-            None => self.open_records_with(|bytes| bytes)?,
+            None => self.open_records_with_filter(|bytes| bytes)?,
         };
-        if let Some(meanings) = records.meanings() {
+        if let Some(meanings) = records.column_meanings() {
             say(meanings);
         }
         Ok(records)

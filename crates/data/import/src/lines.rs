@@ -19,17 +19,17 @@ use super::edits::{self, EditArgs};
 use super::parallel;
 use super::repeated::DuplicateUserDetector;
 use super::report::{PendingRecord, Report};
-use super::survey::Survey;
+use super::survey::SurveyResults;
 
 /// Maximum number of records read ahead.
-const READ_AHEAD_MAX: usize = 1_024;
+const READ_AHEAD_RECORDS_MAX: usize = 1_024;
 
 /// The settings for converting records into import items.
 pub struct ConversionSettings {
     /// Which server-managed fields (state and timestamps) are taken from the record.
     pub(super) fields: ServerFields,
     /// The results of scanning the whole file in advance. Empty if it was not scanned.
-    pub(super) survey: Survey,
+    pub(super) survey: SurveyResults,
     pub(super) mode: Mode,
     pub(super) edits: EditArgs,
     /// Whether a field of unknown meaning ends the import. Otherwise only its line is rejected.
@@ -50,7 +50,7 @@ pub fn items(
     report: Arc<Mutex<Report>>,
     resume_after: Arc<AtomicU64>,
 ) -> impl Stream<Item = v1::ImportItem> + Send + 'static {
-    let (sender, receiver) = mpsc::channel(READ_AHEAD_MAX);
+    let (sender, receiver) = mpsc::channel(READ_AHEAD_RECORDS_MAX);
     tokio::task::spawn_blocking(move || {
         let send = |read| sender.blocking_send(read).ok();
         // Ignore a send error, which only means that the import has ended.
@@ -74,7 +74,7 @@ pub fn items(
                             return None;
                         }
                         Ok((pending, _)) if pending.index <= resume_after.load(Ordering::Relaxed) => {
-                            report.skip_completed(&pending);
+                            report.skip_completed_record(&pending);
                         }
                         Ok((pending, item)) => {
                             report.add_record(pending);
@@ -99,7 +99,7 @@ pub(super) fn read_and_convert(
     let (has_item_numbers, parser, mut repeats) = (
         records.has_item_numbers(),
         records.parser(),
-        wanted.repeated_user_checker(),
+        wanted.duplicate_user_checker(),
     );
     let converted = parallel::convert_records(records, move |record, room| {
         let (mut pending, item) = wanted.convert(record, &parser, has_item_numbers)?;
@@ -129,19 +129,19 @@ impl ConversionSettings {
         }
         let read = convert_record(record, self, has_item_numbers);
         Ok(match &self.rules {
-            Some(rules) => mark_unreadable(read, rules, parser),
+            Some(rules) => mark_unreadable_if_invalid(read, rules, parser),
             None => read,
         })
     }
 
     /// Returns a function that detects users with several rows. It must be called with all rows of
     /// such a user, in order.
-    pub fn repeated_user_checker(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
+    pub fn duplicate_user_checker(&self) -> impl FnMut(ConvertedRecord) -> ConvertedRecord + use<> {
         let mode = self.mode;
         let mut first_rows = (mode != Mode::Patch && !mode.mirrors() && self.survey.is_foreign)
             .then(DuplicateUserDetector::default);
         move |read| match &mut first_rows {
-            Some(first_rows) => check_repeated_user(read, first_rows, mode),
+            Some(first_rows) => check_duplicate_user(read, first_rows, mode),
             None => read,
         }
     }
@@ -149,7 +149,7 @@ impl ConversionSettings {
 
 /// In mirror mode, turns an invalid line into an item that is marked unreadable. The cluster then
 /// blocks the account, because the line may have held a ban or a new password.
-fn mark_unreadable(
+fn mark_unreadable_if_invalid(
     (mut pending, item): ConvertedRecord,
     rules: &ItemValidator,
     parser: &Parser,
@@ -178,7 +178,7 @@ fn mark_unreadable(
 
 /// Checks whether a row repeats an earlier row's user ID in a way that would lose a restriction or
 /// a credential.
-fn check_repeated_user(
+fn check_duplicate_user(
     (mut pending, item): ConvertedRecord,
     first_rows: &mut DuplicateUserDetector,
     mode: Mode,

@@ -47,7 +47,7 @@ impl Mode {
 
     /// Refuses a CSV table of accounts if this mode would have an effect that the user probably
     /// does not intend.
-    pub(super) fn check_table(self, records: Records, replace: bool) -> Result<Records, Error> {
+    pub(super) fn check_suits_csv_table(self, records: Records, replace: bool) -> Result<Records, Error> {
         let mode = match self {
             Mode::Create => return Ok(records),
             Mode::Upsert => "upsert",
@@ -60,7 +60,7 @@ impl Mode {
             return Ok(records);
         }
         if !records.has_account_ids() {
-            let add = if records.meanings().is_some() {
+            let add = if records.column_meanings().is_some() {
                 "name the column with --map account_id=COLUMN"
             } else {
                 "add the column"

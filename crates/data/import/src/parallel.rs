@@ -67,7 +67,7 @@ fn split_records(
     workers: &SyncSender<(UnparsedRecord, MemoryPermit)>,
 ) -> Result<(), Error> {
     let memory = Arc::new(Semaphore::new(MEMORY_BYTES_MAX));
-    while let Some(found) = records.find_next()? {
+    while let Some(found) = records.next_unparsed_record()? {
         let room = memory
             .clone()
             .acquire_many_owned((found.bytes() + RECORD_OVERHEAD_BYTES) as u32);
@@ -115,7 +115,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines = (0..count).map(|number| format!("{{\"account_id\":\"a{number}\"}}\n\n"));
         std::fs::write(file.path(), lines.collect::<String>()).unwrap();
-        Records::open_from(file.path(), None, Origin::Holdfast).unwrap()
+        Records::open_with_origin(file.path(), None, Origin::Holdfast).unwrap()
     }
 
     #[test]

@@ -28,7 +28,7 @@ use super::rejects::Rejects;
 use super::saved_progress::{Checkpoint, SavedProgress};
 
 /// Reason for rejecting a line that cannot be parsed.
-const MALFORMED_REASON: &str = "MALFORMED_LINE";
+const MALFORMED_LINE_REASON: &str = "MALFORMED_LINE";
 /// Reason for rejecting a line whose identifier belongs to another account.
 const IDENTIFIER_TAKEN_REASON: &str = "IDENTIFIER_UNAVAILABLE";
 
@@ -271,7 +271,7 @@ impl Report {
     }
 
     /// Skips a record that an earlier run has completed.
-    pub(super) fn skip_completed(&mut self, pending: &PendingRecord) {
+    pub(super) fn skip_completed_record(&mut self, pending: &PendingRecord) {
         self.last_index = pending.index;
         self.remarks.add(&pending.remarks);
         self.progress.resume_at(pending.end);
@@ -350,7 +350,7 @@ impl Report {
             self.reject(
                 &pending,
                 "INVALID_ARGUMENT",
-                MALFORMED_REASON,
+                MALFORMED_LINE_REASON,
                 &message,
                 Vec::new(),
             );
@@ -474,7 +474,7 @@ impl Report {
             let why = pending.wrong.clone().unwrap_or_default();
             let (code, reason) = match pending.shared == pending.wrong {
                 true => ("ALREADY_EXISTS", IDENTIFIER_TAKEN_REASON),
-                false => ("INVALID_ARGUMENT", MALFORMED_REASON),
+                false => ("INVALID_ARGUMENT", MALFORMED_LINE_REASON),
             };
             self.reject(&pending, code, reason, &why, Vec::new());
             self.progress.add_result(false, pending.end);
@@ -524,7 +524,7 @@ impl Report {
     }
 
     /// A message with the number of rejected lines that were neither printed nor stored, if any.
-    fn unlisted_rejects_note(&self) -> Option<String> {
+    fn unlisted_reject_count_message(&self) -> Option<String> {
         let more = self
             .unlisted_rejects
             .checked_sub(PRINTED_REJECTS_MAX)
@@ -538,7 +538,7 @@ impl Report {
     /// Removes the progress bar and prints how many rejected lines were not shown.
     pub fn stop(&mut self) {
         self.progress.finish();
-        if let Some(more) = self.unlisted_rejects_note() {
+        if let Some(more) = self.unlisted_reject_count_message() {
             self.progress.say(&more);
         }
     }

@@ -72,7 +72,7 @@ pub fn ensure_different_files(input: &Path, rejects: &Path) -> Result<(), Error>
 
 /// Adds the user's options to a hint such as `gunzip -c FILE | holdfast import -`. `command` is the
 /// current command line, in which `file` is replaced by `-`.
-pub(super) fn add_options_to_hint(
+pub(super) fn add_user_options_to_hint(
     mut failure: Error,
     file: &Path,
     command: impl Iterator<Item = OsString>,
@@ -133,7 +133,7 @@ mod tests {
             "email=E Mail",
         ];
         let failure = Error::invalid("compressed").hint("gunzip -c a.gz | holdfast import -");
-        let failure = add_options_to_hint(
+        let failure = add_user_options_to_hint(
             failure,
             Path::new("a.gz"),
             command.into_iter().map(OsString::from),

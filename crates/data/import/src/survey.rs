@@ -13,7 +13,7 @@ use clap::ValueEnum;
 use holdfast_formats::Error;
 use holdfast_formats::files;
 use holdfast_formats::json::{AccountJson, AttributeForm};
-use holdfast_formats::providers::{AmbiguousField, ExtraData, Mapping, MappingStats};
+use holdfast_formats::providers::{AmbiguousField, ExtraRecordData, Mapping, MappingStats};
 use holdfast_formats::read::{Record, Records};
 
 use crate::{InputOptions, parallel};
@@ -33,7 +33,7 @@ pub(super) enum SharedIdentifiers {
 
 /// The results of scanning a whole file before its import.
 #[derive(Default)]
-pub(super) struct Survey {
+pub(super) struct SurveyResults {
     /// Whether another program wrote the input.
     pub(super) is_foreign: bool,
     shared: SharedIdentifiers,
@@ -81,8 +81,8 @@ impl ClaimSorter for Vec<Claim> {
 
 /// The bits of a claim's rank. The record with the lowest rank gets a shared identifier. A user who
 /// logs in at an external provider ranks worse, because that user does not need the identifier.
-const RANK_UNVERIFIED: u64 = 2;
-const RANK_HAS_EXTERNAL_LOGIN: u64 = 1;
+const RANK_BIT_UNVERIFIED: u64 = 2;
+const RANK_BIT_HAS_EXTERNAL_LOGIN: u64 = 1;
 
 /// A conflict over an identifier: another record in the file has it too, and has priority.
 pub(super) struct IdentifierConflict {
@@ -92,7 +92,7 @@ pub(super) struct IdentifierConflict {
     pub(super) winner_comes_later: bool,
 }
 
-impl Survey {
+impl SurveyResults {
     /// Reads all records, and writes the mapping file if that is asked for.
     pub(super) fn scan(
         records: Records,
@@ -101,12 +101,12 @@ impl Survey {
         mut claims: impl ClaimSorter,
         say: &dyn Fn(&str),
         advance: &dyn Fn(u64),
-    ) -> Result<Survey, Error> {
+    ) -> Result<SurveyResults, Error> {
         let shared = reading.foreign.shared_identifiers;
-        let mut survey = Survey {
+        let mut survey = SurveyResults {
             is_foreign: true,
             shared,
-            ..Survey::default()
+            ..SurveyResults::default()
         };
         let (mut ambiguous_fields, mut mapping_stats, mut is_empty) =
             (BTreeMap::new(), records.mapping_stats(), true);
@@ -180,8 +180,8 @@ impl Survey {
         let own = self.account_hash(record.index, account);
         let claims = account.identifiers.iter().zip(&record.rest.claims);
         for (identifier, claim) in claims.filter(|(_, claim)| !claim.is_empty()) {
-            let rank = RANK_UNVERIFIED * u64::from(identifier.verification.is_none())
-                + RANK_HAS_EXTERNAL_LOGIN * u64::from(has_provider);
+            let rank = RANK_BIT_UNVERIFIED * u64::from(identifier.verification.is_none())
+                + RANK_BIT_HAS_EXTERNAL_LOGIN * u64::from(has_provider);
             all.add([self.hasher.hash_one(claim), rank, record.index, record.line, own])?;
         }
         Ok(())
@@ -196,7 +196,7 @@ impl Survey {
                 }
             }
             _ => {
-                let is_verified = rank & RANK_UNVERIFIED == 0;
+                let is_verified = rank & RANK_BIT_UNVERIFIED == 0;
                 let holder = IdentifierHolder {
                     index,
                     line,
@@ -214,7 +214,7 @@ impl Survey {
         &self,
         index: u64,
         account: &mut AccountJson,
-        rest: &mut ExtraData,
+        rest: &mut ExtraRecordData,
     ) -> Option<IdentifierConflict> {
         if self.holders.is_empty() {
             return None;

@@ -20,14 +20,14 @@ use crate::{Error, Result};
 pub(crate) const BLOCK_BYTES: usize = 32 << 10;
 
 /// Appends a pair to a block.
-pub(crate) fn push_pair(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
+pub(crate) fn push_key_and_value(block: &mut Vec<u8>, key: &[u8], value: &[u8]) {
     for part in [key, value] {
         encode_varint(part.len() as u64, block);
         block.extend_from_slice(part);
     }
 }
 
-/// Reads the next key or value that [`push_pair`] wrote, and advances `block`.
+/// Reads the next key or value that [`push_key_and_value`] wrote, and advances `block`.
 pub(crate) fn take_key_or_value<'b>(block: &mut &'b [u8]) -> &'b [u8] {
     let length = decode_varint(block).expect("a block has whole pairs");
     let (part, rest) = block.split_at(length as usize);

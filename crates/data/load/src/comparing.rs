@@ -30,7 +30,7 @@ impl LineBitmap {
     }
 }
 
-pub(crate) struct Collisions {
+pub(crate) struct CollidingLines {
     /// The lines that share an account or a claim (unique identifier) with an earlier line. They
     /// must be evaluated in input order.
     pub(crate) deferred: LineBitmap,
@@ -39,13 +39,13 @@ pub(crate) struct Collisions {
 }
 
 impl Load<'_> {
-    pub(crate) fn find_collisions(&self) -> Result<Collisions> {
+    pub(crate) fn find_collisions(&self) -> Result<CollidingLines> {
         let (params, files, last) = (
             self.params,
-            self.layout.touch_files(),
+            self.layout.touched_key_files(),
             self.checkpoint.lock().read.index,
         );
-        let found = Collisions {
+        let found = CollidingLines {
             deferred: LineBitmap::with_max_index(last),
             first: LineBitmap::with_max_index(last),
         };

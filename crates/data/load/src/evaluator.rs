@@ -27,7 +27,7 @@ pub(crate) fn now() -> Millis {
     Millis(jiff::Timestamp::now().as_millisecond().unsigned_abs())
 }
 
-pub(crate) fn state_at(stamp: Stamp) -> State {
+pub(crate) fn shard_state_at(stamp: Stamp) -> State {
     State {
         stamp,
         feature_level: FEATURE_LEVEL,
@@ -59,7 +59,7 @@ impl Evaluator {
     }
 
     /// The index of the line whose rows have this stamp.
-    pub(crate) fn line_index(&self, stamp: Stamp) -> u64 {
+    pub(crate) fn line_index_for_stamp(&self, stamp: Stamp) -> u64 {
         stamp.0 - self.state.stamp.0
     }
 

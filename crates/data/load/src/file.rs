@@ -16,7 +16,7 @@ use holdfast_import::{
 use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
-use self::digest::{InputDigest, InputPrefix, VerifyingReader};
+use self::digest::{InputDigest, InputPrefix, DigestCheckingReader};
 use crate::load::{Load, LoadDirectory, ResumeParameters};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
@@ -88,9 +88,9 @@ pub fn from_file(
                 .into());
         }
         if let Some(mapping) = input.origin.mapping() {
-            require_mapped_fields_or_discard(&load, mapping)?;
+            discard_load_if_mapped_field_unseen(&load, mapping)?;
         }
-        report_lines(&load, &conversion, &mut report)?;
+        finish_and_report_lines(&load, &conversion, &mut report)?;
         report.finish(false, |_, _| Ok(()))
     })
 }
@@ -141,8 +141,8 @@ fn read_file(
     let (mut found, digest) = (found.unwrap_or(0), InputDigest::new(seen));
     let read_rest = || {
         let mut records =
-            input.open_records_with(|bytes| Box::new(VerifyingReader(bytes, digest.clone())))?;
-        if let Some(meanings) = records.meanings() {
+            input.open_records_with_filter(|bytes| Box::new(DigestCheckingReader(bytes, digest.clone())))?;
+        if let Some(meanings) = records.column_meanings() {
             show(meanings);
         }
         skip_records(&mut records, found, input.origin.mapping())?;
@@ -173,11 +173,12 @@ fn read_file(
 }
 
 /// Skips the records that an interrupted run has read. They are parsed until every field of the
-/// mapping has occurred, so that `require_mapped_fields_or_discard` does not report one as missing.
+/// mapping has occurred, so that `discard_load_if_mapped_field_unseen` does not report one as
+/// missing.
 fn skip_records(records: &mut Records, count: u64, mut mapping: Option<&Mapping>) -> Result<()> {
     for _ in 0..count {
         let found = records
-            .find_next()?
+            .next_unparsed_record()?
             .ok_or_else(|| Error::Changed("the input".into()))?;
         mapping = mapping.filter(|mapping| !mapping.unseen_mapped_fields().is_empty());
         if mapping.is_some() {
@@ -196,7 +197,7 @@ fn next_batch(
     let (mut lines, mut bytes) = (Vec::with_capacity(lines_max), 0);
     while lines.len() < lines_max
         && bytes < BATCH_BYTES
-        && let Some(next) = records.find_next()?
+        && let Some(next) = records.next_unparsed_record()?
     {
         bytes += next.bytes();
         lines.push(next);
@@ -213,13 +214,13 @@ fn next_batch(
 
 /// Fails if the mapping names a field that no record has. For a stream, that is known only at its
 /// end. If the name of a ban field were mistyped, banned users could log in.
-fn require_mapped_fields_or_discard(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
+fn discard_load_if_mapped_field_unseen(load: &Load<'_>, mapping: &Mapping) -> Result<()> {
     survey::require_mapped_fields_seen(mapping)
         .or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
-fn report_lines(load: &Load<'_>, conversion: &ConversionSettings, report: &mut Report) -> Result<()> {
-    let mut repeats = conversion.repeated_user_checker();
+fn finish_and_report_lines(load: &Load<'_>, conversion: &ConversionSettings, report: &mut Report) -> Result<()> {
+    let mut repeats = conversion.duplicate_user_checker();
     load.run_final_stages(|settling, line| {
         let (mut pending, text) = blocks::decode::<PendingRecord>(&line.note)?;
         pending.text = text.to_vec();

@@ -69,7 +69,7 @@ impl InitialState {
     }
 
     /// Unwraps the data keys. Also returns the ID of the key that encrypts new rows.
-    pub(crate) fn open_keys(&self, params: &LoadParams) -> Result<(Keyring, Option<u8>)> {
+    pub(crate) fn unwrap_data_keys(&self, params: &LoadParams) -> Result<(Keyring, Option<u8>)> {
         let stored = keys::read(self)?.value;
         let ring = match (&params.root, stored.current()) {
             (Some(root), Some(_)) => params
@@ -81,7 +81,7 @@ impl InitialState {
         Ok((ring, stored.current()))
     }
 
-    pub(crate) fn batch(&self) -> Batch {
+    pub(crate) fn to_write_batch(&self) -> Batch {
         let mut batch = Batch::default();
         for (key, value) in self.rows.clone() {
             batch.put(Family::Meta, key, value);

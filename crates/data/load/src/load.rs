@@ -15,7 +15,7 @@ use holdfast_wire::status::Problem;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::evaluator::{Evaluator, SHARD, now, state_at};
+use crate::evaluator::{Evaluator, SHARD, now, shard_state_at};
 use crate::initial_state::InitialState;
 use crate::spill::{SpillFiles, SpillLayout};
 use crate::{Error, LoadParams, Result, blocks};
@@ -76,7 +76,7 @@ pub(crate) struct Load<'o> {
 
 const CURRENT_RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// The associated data with which the key of the temporary files is encrypted.
-const KEY_ASSOCIATED_DATA: &[u8] = b"load";
+const SPILL_KEY_ASSOCIATED_DATA: &[u8] = b"load";
 
 impl<'o> LoadDirectory<'o> {
     pub(crate) fn open(params: &'o LoadParams) -> Result<Self> {
@@ -125,15 +125,15 @@ impl<'o> LoadDirectory<'o> {
         {
             return Err(Error::Changed(name));
         }
-        let (ring, key_id) = checkpoint.initial_state.open_keys(params)?;
+        let (ring, key_id) = checkpoint.initial_state.unwrap_data_keys(params)?;
         let mut key = checkpoint.key.clone();
         match key_id {
             Some(id) if is_new => {
                 checkpoint.key = ring
-                    .seal(id, KEY_ASSOCIATED_DATA, &key)
+                    .seal(id, SPILL_KEY_ASSOCIATED_DATA, &key)
                     .expect("the data key is open")
             }
-            Some(id) => key = ring.open(id, KEY_ASSOCIATED_DATA, &key).map_err(Error::damaged)?,
+            Some(id) => key = ring.open(id, SPILL_KEY_ASSOCIATED_DATA, &key).map_err(Error::damaged)?,
             None => {}
         }
         let key = key[..].try_into().map_err(Error::damaged)?;
@@ -155,7 +155,7 @@ impl<'o> LoadDirectory<'o> {
             target,
             evaluator: Evaluator {
                 options,
-                state: state_at(checkpoint.initial_state.stamp),
+                state: shard_state_at(checkpoint.initial_state.stamp),
                 ring: Arc::new(ring),
                 key_id,
             },
@@ -198,7 +198,7 @@ impl Load<'_> {
         checkpoint.store(self.params, &self.target)
     }
 
-    pub(crate) fn write(&self, stamp: Stamp, writes: &[Write]) -> Result<()> {
+    pub(crate) fn write_rows(&self, stamp: Stamp, writes: &[Write]) -> Result<()> {
         let mut batch = Batch::default();
         for write in writes {
             let (family, key) = write.row();
@@ -236,10 +236,10 @@ impl Load<'_> {
             .next(now());
         // The stamp (row version) of the bootstrap row marks the time from which the change log is
         // complete.
-        self.write(stamp, &[bootstrap::write(FEATURE_LEVEL)])?;
+        self.write_rows(stamp, &[bootstrap::write(FEATURE_LEVEL)])?;
         let state = State {
             digest: rand::random(),
-            ..state_at(stamp)
+            ..shard_state_at(stamp)
         };
         self.params
             .runtime

@@ -27,7 +27,7 @@ use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
 /// The maximum duration of a round, the work between two checkpoints. A crash loses up to two.
-const ROUND_DURATION_MAX: Duration = Duration::from_secs(30);
+const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// A line of the input.
 pub(crate) struct Line {
@@ -128,7 +128,7 @@ impl Load<'_> {
         };
         let (began, mut unsynced) = (Instant::now(), None);
         while !is_read {
-            let end = Instant::now() + (began.elapsed() / 4).min(ROUND_DURATION_MAX).max(limits.round);
+            let end = Instant::now() + (began.elapsed() / 4).min(CHECKPOINT_INTERVAL_MAX).max(limits.round);
             let (is_first, is_synced, mut is_over) = (unsynced.is_none(), AtomicBool::new(false), false);
             let round = std::iter::from_fn(|| {
                 let next = (!is_over).then(|| batches.next())?;
@@ -142,7 +142,7 @@ impl Load<'_> {
                 let syncing = scope.spawn(|| {
                     let synced = unsynced
                         .take()
-                        .map_or(Ok(()), |round| self.sync_and_checkpoint_round(round));
+                        .map_or(Ok(()), |round| self.sync_spill_and_checkpoint(round));
                     is_synced.store(true, Ordering::Relaxed);
                     synced
                 });
@@ -171,10 +171,10 @@ impl Load<'_> {
             )?;
             unsynced = Some((lengths, read.clone(), is_read));
         }
-        unsynced.map_or(Ok(()), |round| self.sync_and_checkpoint_round(round))
+        unsynced.map_or(Ok(()), |round| self.sync_spill_and_checkpoint(round))
     }
 
-    fn sync_and_checkpoint_round(&self, round: (Vec<u64>, InputPosition, bool)) -> Result<()> {
+    fn sync_spill_and_checkpoint(&self, round: (Vec<u64>, InputPosition, bool)) -> Result<()> {
         self.spill.sync()?;
         self.update_checkpoint(|checkpoint| (checkpoint.lengths, checkpoint.read, checkpoint.is_read) = round)
     }
@@ -230,11 +230,11 @@ impl Load<'_> {
         });
         lines
             .into_iter()
-            .map(|line| self.evaluate(&view, &realm, line))
+            .map(|line| self.evaluate_line(&view, &realm, line))
             .collect()
     }
 
-    fn evaluate(
+    fn evaluate_line(
         &self,
         view: &Arc<ClaimTrackingView>,
         realm: &Arc<Versioned<Realm>>,
@@ -253,7 +253,7 @@ impl Load<'_> {
         for hash in view.hashes.lock().drain(..) {
             let touch = u128::from(hash) << 64 | u128::from(index);
             self.spill
-                .add(self.layout.file_for_touch(hash), &touch.to_be_bytes(), b"")?;
+                .add(self.layout.file_for_touched_key(hash), &touch.to_be_bytes(), b"")?;
         }
         // `Meta` rows, such as the erasure ledger's last number, are shared by all lines. So a line
         // that writes one is evaluated later, in input order.

@@ -8,7 +8,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::{inhabited, usage};
 use holdfast_types::{Family, Realm, Usage, UsageOwner};
 
-use crate::comparing::Collisions;
+use crate::comparing::CollidingLines;
 use crate::journal::{self, Entry};
 use crate::load::Load;
 use crate::reading::read_realm;
@@ -17,9 +17,9 @@ use crate::workers::map_in_order;
 use crate::{Error, Result, Stage};
 
 /// The state of the last stage, which reports each line's result in input order.
-pub(crate) struct FinalStage<'l> {
+pub(crate) struct LineResultStage<'l> {
     load: &'l Load<'l>,
-    collisions: Collisions,
+    collisions: CollidingLines,
     realm: Arc<Versioned<Realm>>,
     usage: Usage,
     has_account: bool,
@@ -27,10 +27,10 @@ pub(crate) struct FinalStage<'l> {
 
 impl Load<'_> {
     /// Runs the stages after `reading`, and calls `each` for every line in order. `each` must call
-    /// [`FinalStage::line_result`], unless the line duplicates an earlier line's account.
+    /// [`LineResultStage::line_result`], unless the line duplicates an earlier line's account.
     pub(crate) fn run_final_stages(
         &self,
-        mut each: impl FnMut(&mut FinalStage<'_>, Entry) -> Result<()>,
+        mut each: impl FnMut(&mut LineResultStage<'_>, Entry) -> Result<()>,
     ) -> Result<()> {
         let collisions = self.find_collisions()?;
         let tables = self.sort_row_files(&collisions.deferred)?;
@@ -46,8 +46,8 @@ impl Load<'_> {
         }
         params.runtime.block_on(staging.ingest(&tables))?;
         let initial_state = self.checkpoint.lock().initial_state.clone();
-        params.engine.write(initial_state.batch())?;
-        let mut settling = FinalStage {
+        params.engine.write(initial_state.to_write_batch())?;
+        let mut settling = LineResultStage {
             load: self,
             collisions,
             realm: read_realm(&initial_state, initial_state.realm, None)?,
@@ -71,7 +71,7 @@ impl Load<'_> {
     }
 }
 
-impl FinalStage<'_> {
+impl LineResultStage<'_> {
     /// Whether another input line accesses the same account or unique identifier.
     pub(crate) fn line_collides(&self, line: &Entry) -> bool {
         self.collisions.deferred.contains(line.index) || self.collisions.first.contains(line.index)
@@ -96,7 +96,7 @@ impl FinalStage<'_> {
         if !outcome.writes.is_empty() {
             self.has_account = true;
             self.load
-                .write(self.load.evaluator.stamp_for_line(line.index), &outcome.writes)?;
+                .write_rows(self.load.evaluator.stamp_for_line(line.index), &outcome.writes)?;
         }
         Ok(Some(outcome.result))
     }
@@ -113,7 +113,7 @@ impl FinalStage<'_> {
                 "warning: the realm has {bytes} bytes, which is more than its quota, so it refuses new data"
             ));
         }
-        self.load.write(
+        self.load.write_rows(
             self.load.evaluator.stamp_for_line(0),
             &[
                 inhabited::write(realm.number),

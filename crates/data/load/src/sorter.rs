@@ -46,14 +46,14 @@ impl Sorter {
         // pair in a `Row`.
         let beside = (self.entries.len() + 1) * (size_of::<SortEntry>() + size_of::<Row>());
         if self.pairs.len() + key.len() + value.len() + beside > self.bytes_max {
-            self.write_run()?;
+            self.write_sorted_run()?;
         }
         let (mut first, length) = ([0; 16], key.len().min(16));
         first[..length].copy_from_slice(&key[..length]);
         let first = u128::from_be_bytes(first);
         self.entries
             .push(([(first >> 64) as u64, first as u64], self.pairs.len()));
-        blocks::push_pair(&mut self.pairs, key, value);
+        blocks::push_key_and_value(&mut self.pairs, key, value);
         Ok(())
     }
 
@@ -63,7 +63,7 @@ impl Sorter {
             .sort_unstable_by(|one, other| one.0.cmp(&other.0).then_with(|| key(one.1).cmp(key(other.1))));
     }
 
-    fn write_run(&mut self) -> Result<()> {
+    fn write_sorted_run(&mut self) -> Result<()> {
         self.sort();
         let file = match &mut self.file {
             Some(file) => file,
@@ -77,7 +77,7 @@ impl Sorter {
         let (mut end, mut block) = (start, Vec::new());
         for (_, at) in self.entries.drain(..) {
             let pair = &mut &self.pairs[at..];
-            blocks::push_pair(
+            blocks::push_key_and_value(
                 &mut block,
                 blocks::take_key_or_value(pair),
                 blocks::take_key_or_value(pair),
@@ -105,7 +105,7 @@ impl Sorter {
                 ))
             });
         };
-        self.write_run()?;
+        self.write_sorted_run()?;
         drop((self.pairs, self.entries));
         let mut runs: Vec<_> = self.runs.into_iter().map(|run| file.clone().pairs(run)).collect();
         let mut heads = BinaryHeap::new();

@@ -98,7 +98,7 @@ impl Load<'_> {
         for pair in self.spill.pairs(file)? {
             let (key, value) = pair?;
             let stamp = envelope::decode(&value).map_err(Error::damaged)?.stamp;
-            if !deferred.contains(self.evaluator.line_index(stamp)) {
+            if !deferred.contains(self.evaluator.line_index_for_stamp(stamp)) {
                 sorter.add(&key, &value)?;
             }
         }

@@ -23,25 +23,25 @@ pub(crate) struct SpillLayout(usize);
 
 impl SpillLayout {
     /// The maximum number of ranges. Each range buffers one block in memory.
-    const RANGES_MAX: u64 = 1024;
+    const SLOT_RANGES_MAX: u64 = 1024;
 
     pub(crate) fn new(input_bytes: Option<u64>, range_bytes: u64) -> Self {
-        let ranges = input_bytes.map_or(Self::RANGES_MAX / 4, |bytes| bytes.div_ceil(range_bytes));
-        SpillLayout(ranges.clamp(1, Self::RANGES_MAX) as usize)
+        let ranges = input_bytes.map_or(Self::SLOT_RANGES_MAX / 4, |bytes| bytes.div_ceil(range_bytes));
+        SpillLayout(ranges.clamp(1, Self::SLOT_RANGES_MAX) as usize)
     }
 
-    pub(crate) fn touch_files(self) -> Range<usize> {
+    pub(crate) fn touched_key_files(self) -> Range<usize> {
         1..1 + self.0.div_ceil(2)
     }
 
     /// The numbers of the temporary files that hold rows: one per slot range, preceded by one for
     /// the column families whose keys have no slot.
     pub(crate) fn row_files(self) -> Range<usize> {
-        self.touch_files().end..self.touch_files().end + 1 + self.0
+        self.touched_key_files().end..self.touched_key_files().end + 1 + self.0
     }
 
-    pub(crate) fn file_for_touch(self, hash: u64) -> usize {
-        self.touch_files().start + hash as usize % self.touch_files().len()
+    pub(crate) fn file_for_touched_key(self, hash: u64) -> usize {
+        self.touched_key_files().start + hash as usize % self.touched_key_files().len()
     }
 
     pub(crate) fn file_for_row(self, family: Family, key: &[u8]) -> usize {
@@ -103,7 +103,7 @@ impl SpillFiles {
 
     pub(crate) fn add(&self, number: usize, key: &[u8], value: &[u8]) -> Result<()> {
         let (end, block) = &mut *self.ends[number].lock();
-        blocks::push_pair(block, key, value);
+        blocks::push_key_and_value(block, key, value);
         if block.len() >= BLOCK_BYTES {
             self.open_file(number)?.append(end, block)?;
         }

@@ -44,7 +44,7 @@ pub fn from_view(mut params: LoadParams, moving: &Move, confirm: &str) -> Result
     let id = load.evaluator.options.import_id.to_string();
     match load.checkpoint.lock().read.bookmark {
         None => runtime.block_on(loader.begin_load(&id, confirm))?,
-        Some(_) => runtime.block_on(loader.require_queue_complete_since_load(&id))?,
+        Some(_) => runtime.block_on(loader.require_no_takeover_since_load(&id))?,
     }
     load.finish(|| {
         read_view(&load, &loader)?;

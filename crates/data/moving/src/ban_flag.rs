@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_client::v1;
 use holdfast_formats::providers::ConvertedSourceRow;
 
-use crate::put_back::{self, PutBack, PutBackArguments};
+use crate::put_back::{self, PutBackStatement, PutBackArguments};
 use crate::restrictions::{
     BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, expiry_ms, is_lockout,
     restrictions_of_row,
@@ -19,7 +19,7 @@ use crate::session::Session;
 use crate::{RetryableResult, message_with_hint};
 
 /// For each ban code of an account, the codes that this ban sets in the source row (its *flags*).
-type FlagsByBan = BTreeMap<String, BTreeSet<String>>;
+type RowCodesByBanCode = BTreeMap<String, BTreeSet<String>>;
 
 impl Session<'_> {
     /// The field paths in which the bans of an account and of its source row differ. Changes
@@ -31,12 +31,12 @@ impl Session<'_> {
         now_ms: i64,
     ) -> RetryableResult<&'static [&'static str]> {
         let bans = active_bans(&account.restrictions, now_ms);
-        let mut changes = vec![change_with_only_ban(account, row, None)];
-        changes.extend(bans.map(|ban| change_with_only_ban(account, row, Some(ban))));
-        let mut put_back = PutBack::prepare(self.db, &self.migration.settings).await?;
+        let mut changes = vec![synthetic_change_with_only_ban(account, row, None)];
+        changes.extend(bans.map(|ban| synthetic_change_with_only_ban(account, row, Some(ban))));
+        let mut put_back = PutBackStatement::prepare(self.db, &self.migration.settings).await?;
         let calls = Box::pin(put_back.build_arguments(self, changes)).await?;
         self.db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
-        let flags = Box::pin(self.find_ban_flags(&put_back, &calls, account, now_ms)).await;
+        let flags = Box::pin(self.find_row_codes_for_bans(&put_back, &calls, account, now_ms)).await;
         self.db.batch_execute("ROLLBACK").await?;
         let stored = row.item.account.as_ref().map_or(&[][..], |row| &row.restrictions);
         Ok(match flags {
@@ -55,14 +55,14 @@ impl Session<'_> {
 
     /// Finds the ban codes that `put_back` writes to the row for each ban. `calls` has one call
     /// without bans, and then one for each active ban of the account.
-    async fn find_ban_flags(
+    async fn find_row_codes_for_bans(
         &self,
-        put_back: &PutBack,
+        put_back: &PutBackStatement,
         calls: &[PutBackArguments],
         account: &v1::Account,
         now_ms: i64,
-    ) -> RetryableResult<FlagsByBan> {
-        let (id, mut codes) = (self.view.source_id(&account.account_id), Vec::new());
+    ) -> RetryableResult<RowCodesByBanCode> {
+        let (id, mut codes) = (self.view.id_in_source_format(&account.account_id), Vec::new());
         for call in calls.chunks(1) {
             put_back.call(self.db, call).await?;
             let users = self.view.read_users(self.db, &[id.clone()].into()).await?;
@@ -76,7 +76,7 @@ impl Session<'_> {
 }
 
 /// A synthetic change for the dry run, in which the account has only `ban`, or no restriction.
-fn change_with_only_ban(
+fn synthetic_change_with_only_ban(
     account: &v1::Account,
     row: &ConvertedSourceRow,
     ban: Option<&v1::Restriction>,
@@ -101,7 +101,7 @@ fn change_with_only_ban(
 fn differing_paths(
     account: &[v1::Restriction],
     row: &[v1::Restriction],
-    flags: &FlagsByBan,
+    flags: &RowCodesByBanCode,
     now_ms: i64,
 ) -> &'static [&'static str] {
     let is_in = |all: &[v1::Restriction], ban: &v1::Restriction| {

@@ -19,7 +19,7 @@ use tokio_postgres::Client;
 
 use self::collisions::CollisionFinder;
 use crate::ids::IdColumnCheck;
-use crate::put_back::PutBack;
+use crate::put_back::PutBackStatement;
 use crate::session::Session;
 use crate::view::{self, User, View, ViewColumns};
 use crate::{
@@ -91,10 +91,10 @@ impl Move {
                 self.draft_mapping(&db).await?;
                 checked.new_mapping = Some(settings.mapping.clone());
             }
-            let session = self.unchecked_session(&db).await?;
+            let session = self.session_without_id_check(&db).await?;
             let mut ids = IdColumnCheck::analyze_view(&db, settings, session.view.id_at).await?;
             checked.warnings.append(&mut ids.warnings);
-            checked.obstacles = catalog::unlisted_tables(&db, settings).await?;
+            checked.obstacles = catalog::unlisted_table_errors(&db, settings).await?;
             checked
                 .obstacles
                 .extend(catalog::triggers_on_wrong_column(&db, settings).await?);
@@ -104,10 +104,10 @@ impl Move {
                 .extend(catalog::broken_trigger_errors(&db).await?);
             let needs = [
                 timeline::require_wal_functions(&db).await,
-                ids.require_no_fault(),
-                realm::require_deletion_grace(&self.get_realm().await?),
-                session.require_plain_id_column().await,
-                PutBack::prepare(&db, settings).await.map(drop),
+                ids.require_consistent_id_columns(),
+                realm::require_min_deletion_grace(&self.get_realm().await?),
+                session.require_no_null_or_computed_ids().await,
+                PutBackStatement::prepare(&db, settings).await.map(drop),
                 self.end_of_feed().await.map(drop),
             ];
             checked.obstacles.extend(
@@ -143,7 +143,7 @@ impl Move {
 
     /// The warnings that follow from PostgreSQL's system catalog.
     async fn catalog_warnings(&self, db: &Client) -> RetryableResult<Vec<String>> {
-        let tables = catalog::listed_tables(db, &self.settings).await?.into_iter();
+        let tables = catalog::tables_listed_in_settings(db, &self.settings).await?.into_iter();
         let mut all: Vec<String> = tables
             .filter(|table| !table.has_index)
             .map(|table| {
@@ -154,7 +154,7 @@ impl Move {
             })
             .collect();
         all.extend(catalog::foreign_key_warnings(db, &self.settings).await?);
-        all.extend(catalog::unread_column_warnings(db, &self.settings).await?);
+        all.extend(catalog::warnings_for_columns_outside_view(db, &self.settings).await?);
         all.extend(catalog::volatility_warnings(db, &self.settings).await?);
         all.extend(encoding::restrictive_encoding_name(db).await?.map(|name| {
             format!(
@@ -169,10 +169,10 @@ impl Move {
         let columns = ViewColumns::read(db, &self.settings).await?;
         let rules = self.get_realm().await?.config.unwrap_or_default();
         let guess =
-            providers::View::new(&Mapping::default(), &columns.names, &rules).map_err(view::mapping_error)?;
+            providers::SqlViewLayout::new(&Mapping::default(), &columns.names, &rules).map_err(view::mapping_error)?;
         let mut mapping_stats = guess.mapping_stats();
         let rows = match View::new(&columns, Mapping::default(), &self.settings, &rules) {
-            Ok(view) => view.page_rows(db, None).await?.0.read,
+            Ok(view) => view.read_page_rows(db, None).await?.0.read,
             // No column looks like the ID, so the operator must name it in the mapping.
             Err(_) => {
                 let first = db
@@ -216,9 +216,9 @@ impl Session<'_> {
         let mut collisions = CollisionFinder::new().map_err(on_disk)?;
         let mut remarks = BTreeMap::<_, Finding>::new();
         let estimate = view.estimate_users(db).await?;
-        let mut pages = self.compared_pages();
+        let mut pages = self.pages_with_comparison_results();
         while let Some((page, mut results)) = pages.try_next().await? {
-            results.retain(|_, result| problems::kind_of_rejection(result) == problems::UNREADABLE);
+            results.retain(|_, result| problems::kind_of_rejection(result) == problems::KIND_UNREADABLE);
             for problem in problems::from_results(&page, &results) {
                 let mut what = format!("{}: {}", problem.kind, problem.detail);
                 if checked.findings.len() >= FINDING_KINDS_MAX && !checked.findings.contains_key(&what) {
@@ -228,7 +228,7 @@ impl Session<'_> {
             }
             for (id, user) in page.iter().filter(|(id, _)| !results.contains_key(*id)) {
                 if let User::Present(user) = user {
-                    for claim in unique_keys(user) {
+                    for claim in identifier_and_passkey_claims(user) {
                         collisions.add(&claim, id).map_err(on_disk)?;
                     }
                     for remark in &user.remarks {
@@ -252,7 +252,7 @@ impl Session<'_> {
         checked.warnings.extend(remarks.into_iter().map(|(what, found)| {
             format!("{} × {what} (such as {})", found.count, found.examples.join(", "))
         }));
-        let mut pairs = collisions.pairs().map_err(on_disk)?.peekable();
+        let mut pairs = collisions.colliding_user_pairs().map_err(on_disk)?.peekable();
         while pairs.peek().is_some() {
             let some: Result<Vec<_>, _> = pairs.by_ref().take(view::USERS_PER_PAGE as usize / 2).collect();
             self.confirm_collisions(&some.map_err(on_disk)?, checked).await?;
@@ -271,7 +271,7 @@ impl Session<'_> {
         let users = self.view.read_users(self.db, &ids.collect()).await?;
         for (one, other) in pairs.iter().filter_map(|pair| pair.split_once(' ')) {
             if let (User::Present(first), User::Present(second)) = (&users[one], &users[other])
-                && !unique_keys(first).is_disjoint(&unique_keys(second))
+                && !identifier_and_passkey_claims(first).is_disjoint(&identifier_and_passkey_claims(second))
             {
                 let what = "collision: two users have the same identifier or passkey".to_owned();
                 checked
@@ -291,7 +291,7 @@ fn credentials(user: &ConvertedSourceRow) -> impl Iterator<Item = &Value> {
 }
 
 /// The identifiers and passkeys of a user, which must be unique in the realm.
-fn unique_keys(user: &ConvertedSourceRow) -> BTreeSet<Vec<u8>> {
+fn identifier_and_passkey_claims(user: &ConvertedSourceRow) -> BTreeSet<Vec<u8>> {
     let passkeys = credentials(user).filter_map(|value| match value {
         Value::Passkey(passkey) => Some(passkey_claim(&passkey.raw_id).claim_bytes()),
         _ => None,

@@ -15,7 +15,7 @@ use crate::view::Users;
 
 /// The most import streams used at once: half of what a node allows by default. `run` needs two
 /// more.
-const STREAMS_MAX: usize = 8;
+const IMPORT_STREAMS_MAX: usize = 8;
 
 impl Session<'_> {
     /// The pages of the view with their results, in order.
@@ -23,7 +23,7 @@ impl Session<'_> {
     /// Between two pages, the caller must not query this connection. That would deadlock: the
     /// response would wait behind the rows of a later page, which are read only while the stream is
     /// polled.
-    pub(crate) fn compared_pages(
+    pub(crate) fn pages_with_comparison_results(
         &self,
     ) -> impl Stream<Item = RetryableResult<(Users, ImportResults)>> + Unpin {
         let Session {
@@ -33,7 +33,7 @@ impl Session<'_> {
             let Some(after) = after else {
                 return RetryableResult::Ok(None);
             };
-            let (rows, last) = view.throttled_page_rows(db, after.as_deref()).await?;
+            let (rows, last) = view.read_page_rows_throttled(db, after.as_deref()).await?;
             Ok(Some((rows, last.map(Some))))
         });
         let idle = Rc::new(RefCell::new(Vec::new()));
@@ -51,6 +51,6 @@ impl Session<'_> {
             })
         });
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        Box::pin(compared.try_buffered((cores + 1).min(STREAMS_MAX)))
+        Box::pin(compared.try_buffered((cores + 1).min(IMPORT_STREAMS_MAX)))
     }
 }

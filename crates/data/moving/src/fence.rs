@@ -17,7 +17,7 @@ impl Move {
         state: &State,
     ) -> RetryableResult<Option<String>> {
         let is_up = state.phase.has_fence();
-        let tables = catalog::tables_with_wrong_fence(db, &self.settings, is_up)
+        let tables = catalog::tables_with_wrong_fence_state(db, &self.settings, is_up)
             .await?
             .join(", ");
         // Ignore a mismatch if another command has changed the phase since `state` was read.

@@ -59,7 +59,7 @@ impl Move {
                 make_queue_compare_only(&db).await?;
             }
             if let Some(found) = found {
-                Box::pin(self.close_realm(&db, &state, &found)).await?;
+                Box::pin(self.close_realm_for_writes(&db, &state, &found)).await?;
             }
             timeline::allow_writes(&db).await?;
             self.enter_phase(&db, state, Phase::Forced).await?;
@@ -72,9 +72,9 @@ impl Move {
 
     /// Closes the realm for writes. `found` identifies the realm and cluster that the endpoints
     /// lead to. A restored cluster needs this too, if the realm was open in the backup.
-    async fn close_realm(&self, db: &Client, state: &State, found: &str) -> RetryableResult<()> {
+    async fn close_realm_for_writes(&self, db: &Client, state: &State, found: &str) -> RetryableResult<()> {
         if state.target.is_none() {
-            self.require_no_other_realm(state).await?;
+            self.require_no_other_mirror_realm(state).await?;
         }
         let realm = match self.get_realm().await {
             Err(AttemptError::Lasting(Error {
@@ -89,7 +89,7 @@ impl Move {
             }
             realm => realm?,
         };
-        self.require_not_finished(state, &realm).await?;
+        self.require_move_not_finished(state, &realm).await?;
         let is_open = realm.mirror.as_ref().is_none_or(|mirror| mirror.switched);
         if realm::is_mirror_of(&realm, state) {
             // Store the restored cluster as the migration's target before closing its realm.
@@ -99,12 +99,12 @@ impl Move {
             }
             // A promoted standby may also have missed the end of the initial copy. Mark the copy as
             // complete, because copying again would undo all later changes.
-            if self.was_switched().await? {
+            if self.was_switch_ever_attempted().await? {
                 let sql = "UPDATE holdfast_move.state SET target = $1, is_copied = true
                            WHERE coalesce(target, $1) = $1";
                 db.execute(sql, &[&found]).await?;
             }
-            self.set_mirror(db, state, realm, false, "").await?;
+            self.set_mirror_switched(db, state, realm, false, "").await?;
         } else if is_open && state.target.as_deref() == Some(found) {
             return Err(refusal(
                 format!(
@@ -113,7 +113,7 @@ impl Move {
                 ),
                 format!(
                     "close it with `holdfast realm mirror --source {}`",
-                    state.source_name()
+                    state.mirror_source_name()
                 ),
             ));
         }

@@ -39,7 +39,7 @@ pub(crate) async fn ids_hidden_by_view(db: &Client, users: &Users) -> RetryableR
 }
 
 /// Marks the users whose rows the view hides as soft-deleted.
-pub(crate) async fn treat_as_soft_deleted(db: &Client, users: &mut Users) -> RetryableResult<()> {
+pub(crate) async fn mark_hidden_users_soft_deleted(db: &Client, users: &mut Users) -> RetryableResult<()> {
     for id in ids_hidden_by_view(db, users).await? {
         users.insert(id, User::Absent { has_row: true });
     }

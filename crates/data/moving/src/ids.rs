@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, ColumnReference, Comparison, FromItemSource, QueryFacts, ViewQueries};
+use self::origins::{Column, ColumnReference, EqualityComparison, FromItemSource, ComparisonsAndFromItems, ViewQueries};
 use self::tree::NodeTree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
@@ -49,7 +49,7 @@ impl IdColumnCheck {
         let views: Option<BTreeMap<_, _>> = views.collect();
         let views = views.ok_or_else(|| Error::invalid("the stored query of the view cannot be read"))?;
         let mut queries = ViewQueries::new(&views, &schema.equalities);
-        let Some(origins) = queries.view_origins(schema.view, id_at as u32 + 1) else {
+        let Some(origins) = queries.origins_of_view_column(schema.view, id_at as u32 + 1) else {
             let fault = "the view computes its ID, or has a LIMIT, DISTINCT ON or window across users, so the \
                          triggers would queue other IDs; select the column that [tables] names";
             return Ok(IdColumnCheck {
@@ -57,7 +57,7 @@ impl IdColumnCheck {
                 ..IdColumnCheck::default()
             });
         };
-        let evidence = IdEvidence::new(&schema, &origins, &queries.collect_facts());
+        let evidence = IdColumnEvidence::new(&schema, &origins, &queries.collect_facts());
         let mut id_check = IdColumnCheck {
             faults: catalog::virtual_id_column_errors(db, settings).await?,
             ..IdColumnCheck::default()
@@ -79,7 +79,7 @@ impl IdColumnCheck {
         Ok(id_check)
     }
 
-    pub(crate) fn require_no_fault(&self) -> RetryableResult<()> {
+    pub(crate) fn require_consistent_id_columns(&self) -> RetryableResult<()> {
         if self.faults.is_empty() {
             return Ok(());
         }
@@ -92,7 +92,7 @@ impl IdColumnCheck {
 }
 
 /// What the view and the foreign keys say about the columns of the tables.
-struct IdEvidence<'s> {
+struct IdColumnEvidence<'s> {
     /// The columns that the view selects as the ID.
     selected: BTreeSet<&'s TableColumn>,
     /// `selected`, and all columns that the view compares with them.
@@ -108,8 +108,8 @@ struct IdEvidence<'s> {
     links: Vec<(&'s TableColumn, &'s TableColumn)>,
 }
 
-impl<'s> IdEvidence<'s> {
-    fn new(schema: &'s Schema, origins: &BTreeSet<ColumnReference>, found: &QueryFacts<'_>) -> Self {
+impl<'s> IdColumnEvidence<'s> {
+    fn new(schema: &'s Schema, origins: &BTreeSet<ColumnReference>, found: &ComparisonsAndFromItems<'_>) -> Self {
         let named = |(one, other): &(Column, Column)| schema.columns.get(one).zip(schema.columns.get(other));
         let of_reads =
             |(one, other): (ColumnReference, ColumnReference)| named(&one.column.zip(other.column)?);
@@ -118,7 +118,7 @@ impl<'s> IdEvidence<'s> {
         let mut links: Vec<_> = found
             .compared
             .iter()
-            .flat_map(Comparison::pairs)
+            .flat_map(EqualityComparison::pairs)
             .filter_map(of_reads)
             .collect();
         let compared = transitive_closure(selected.clone(), &links);
@@ -142,7 +142,7 @@ impl<'s> IdEvidence<'s> {
             .filter(|pair| keeps_spelling(&pair.1.kind, *pair));
         let exact_links: Vec<_> = exact_comparisons.chain(exact_keys).collect();
         let (read, free) = read_and_unconstrained_columns(schema, origins, found);
-        IdEvidence {
+        IdColumnEvidence {
             referring: transitive_closure(selected.clone(), &links),
             exact: transitive_closure(selected.clone(), &exact_links),
             selected,
@@ -195,10 +195,10 @@ impl<'s> IdEvidence<'s> {
 /// The column references that equal the ID in every row that contributes to the result.
 fn columns_equal_to_id(
     origins: &BTreeSet<ColumnReference>,
-    found: &QueryFacts<'_>,
+    found: &ComparisonsAndFromItems<'_>,
 ) -> BTreeSet<ColumnReference> {
     let mut steps = Vec::new();
-    for Comparison { sides, restricts, .. } in &found.compared {
+    for EqualityComparison { sides, restricts, .. } in &found.compared {
         steps.extend(restricts[0].then_some((&sides[1], &sides[0])));
         steps.extend(restricts[1].then_some((&sides[0], &sides[1])));
     }
@@ -224,11 +224,11 @@ fn columns_equal_to_id(
     bound
 }
 
-/// Computes the column sets [`IdEvidence::read`] and [`IdEvidence::free`].
+/// Computes the column sets [`IdColumnEvidence::read`] and [`IdColumnEvidence::free`].
 fn read_and_unconstrained_columns<'s>(
     schema: &'s Schema,
     origins: &BTreeSet<ColumnReference>,
-    found: &QueryFacts<'_>,
+    found: &ComparisonsAndFromItems<'_>,
 ) -> (BTreeSet<&'s TableColumn>, BTreeSet<&'s TableColumn>) {
     let bound = columns_equal_to_id(origins, found);
     // A view or a CTE has one set of `FROM` items, however often it is referenced. So each

@@ -38,14 +38,14 @@ impl Move {
     /// Connects, and checks the setup as `run` does. Changes nothing.
     pub async fn loader(&self, realm: &v1::Realm, cluster: &str) -> Result<Loader<'_>, Error> {
         without_retry(Box::pin(async {
-            realm::require_deletion_grace(realm)?;
+            realm::require_min_deletion_grace(realm)?;
             let db = self.connect().await?;
-            let source = State::read(&db).await?.source_name();
+            let source = State::read(&db).await?.mirror_source_name();
             AdvisoryLock::Run.take(&db).await?;
             let rules = realm.config.clone().unwrap_or_default();
             let unchecked = self.session_with_rules(&db, &rules);
-            let session = self.checked_session(&db, unchecked).await?;
-            session.require_plain_id_column().await?;
+            let session = self.session_with_id_check(&db, unchecked).await?;
+            session.require_no_null_or_computed_ids().await?;
             let view = session.view;
             let mut facts = catalog::fingerprints(&db, &self.settings).await?;
             facts.retain(|name, _| name == "the view");
@@ -84,7 +84,7 @@ impl Loader<'_> {
                 "if no cluster takes the writes, `holdfast move back --force --lost-cluster ID` gives them to the source",
             ));
         }
-        let mut gaps = catalog::unlisted_tables(&self.db, &self.migration.settings).await?;
+        let mut gaps = catalog::unlisted_table_errors(&self.db, &self.migration.settings).await?;
         gaps.extend(catalog::missing_triggers(&self.db, &self.migration.settings).await?);
         if !gaps.is_empty() {
             return Err(refusal(
@@ -136,7 +136,7 @@ impl Loader<'_> {
 
     /// Fails if another `run` or `load` has taken over the migration since the load `id` began,
     /// because the queue may then lack changes.
-    pub async fn require_queue_complete_since_load(&self, id: &str) -> Result<(), Error> {
+    pub async fn require_no_takeover_since_load(&self, id: &str) -> Result<(), Error> {
         without_retry(Box::pin(async {
             let state = self.read_checked_state().await?;
             if state.target.as_ref() == Some(&self.target)
@@ -154,7 +154,7 @@ impl Loader<'_> {
 
     /// The next page of rows, and its last ID if more rows follow.
     pub async fn read_page(&self, after: Option<&str>) -> Result<(Rows, Option<String>), Error> {
-        without_retry(Box::pin(self.view.throttled_page_rows(&self.db, after))).await
+        without_retry(Box::pin(self.view.read_page_rows_throttled(&self.db, after))).await
     }
 
     /// Converts the rows to import items. Each comes with `true` if its row is unreadable, or lost
@@ -177,7 +177,7 @@ impl Loader<'_> {
 
     /// Marks the initial copy as complete, so that `run` skips it.
     pub async fn mark_copy_complete(&self, id: &str, users: u64) -> Result<(), Error> {
-        self.require_queue_complete_since_load(id).await?;
+        self.require_no_takeover_since_load(id).await?;
         without_retry(Box::pin(async {
             // Queue the users whose problems were found with an earlier target cluster, so that
             // they are checked again.

@@ -11,17 +11,17 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::{Problem, ProblemCause, ProblemColumns, UNREADABLE};
+use crate::problems::{Problem, ProblemCause, ProblemColumnsSql, KIND_UNREADABLE};
 use crate::session::Session;
 
-const MERGED_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
+const MERGED_PROBLEM_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
      merge, or give the survivor the row's bans and delete the row";
 
 /// Cancels the operator's acceptance of the problems of merged accounts, so that they need a new
 /// review. An import cannot write a merged account, so undoing the merge later would not restore
 /// the source row's bans.
-pub(crate) async fn withdraw_accepted_merge_problems(db: &Client) -> RetryableResult<()> {
-    let is_merged = ProblemColumns::detect(db)
+pub(crate) async fn withdraw_acceptance_of_merge_problems(db: &Client) -> RetryableResult<()> {
+    let is_merged = ProblemColumnsSql::detect(db)
         .await?
         .has_cause_sql(ProblemCause::Merged);
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
@@ -38,12 +38,12 @@ fn has_state(change: &v1::AccountChange, state: v1::AccountState) -> bool {
 impl Session<'_> {
     /// Sets the cause `merged` on each problem of the kind `unreadable` whose user's account has
     /// been merged into another account.
-    pub(crate) async fn mark_merged_problems(&self, found: &mut [Problem]) -> RetryableResult<()> {
-        let unreadable = found.iter().filter(|one| one.kind == UNREADABLE);
+    pub(crate) async fn mark_problems_caused_by_merge(&self, found: &mut [Problem]) -> RetryableResult<()> {
+        let unreadable = found.iter().filter(|one| one.kind == KIND_UNREADABLE);
         let ids: Vec<String> = unreadable.map(|one| one.user_id.clone()).collect();
         let merged = self.merged_user_ids(&ids).await?;
         for problem in found.iter_mut().filter(|one| merged.contains(&one.user_id)) {
-            (problem.detail, problem.cause) = (MERGED_DETAIL.to_owned(), Some(ProblemCause::Merged));
+            (problem.detail, problem.cause) = (MERGED_PROBLEM_DETAIL.to_owned(), Some(ProblemCause::Merged));
         }
         Ok(())
     }
@@ -59,7 +59,7 @@ impl Session<'_> {
 
     /// For each merged account whose surviving account has been purged, adds a change to `changes`,
     /// so that `put_back` deletes its row.
-    pub(crate) async fn add_changes_for_purged_survivors(
+    pub(crate) async fn add_merge_events_of_purged_survivors(
         &self,
         changes: &mut Vec<v1::AccountChange>,
         withheld: &[v1::AccountChange],
@@ -67,7 +67,7 @@ impl Session<'_> {
         let merges = withheld.iter().filter(|change| has_state(change, Merged));
         let mut ids: BTreeSet<String> = merges.map(|change| self.source_user_id(change)).collect();
         if changes.iter().any(|change| has_state(change, Deleted)) {
-            let is_merged = ProblemColumns::detect(self.db)
+            let is_merged = ProblemColumnsSql::detect(self.db)
                 .await?
                 .has_cause_sql(ProblemCause::Merged);
             let sql = format!("SELECT user_id FROM holdfast_move.problems WHERE {is_merged}");
@@ -75,14 +75,14 @@ impl Session<'_> {
             ids.extend(rows.iter().map(|row| row.get(0)));
         }
         for id in ids {
-            changes.extend(Box::pin(self.merge_change_if_survivor_purged(&id)).await?);
+            changes.extend(Box::pin(self.merge_event_if_survivor_purged(&id)).await?);
         }
         Ok(())
     }
 
     /// The change event that merged this account, if the final surviving account of its merge chain
     /// has been purged.
-    async fn merge_change_if_survivor_purged(&self, id: &str) -> RetryableResult<Option<v1::AccountChange>> {
+    async fn merge_event_if_survivor_purged(&self, id: &str) -> RetryableResult<Option<v1::AccountChange>> {
         let line = self
             .merge_chain(format!("{}/accounts/{id}", self.migration.realm))
             .await?;

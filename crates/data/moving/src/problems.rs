@@ -13,7 +13,7 @@ use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::facts::{ProblemCause, ProblemColumns};
+pub(crate) use self::facts::{ProblemCause, ProblemColumnsSql};
 pub(crate) use self::open::OpenProblems;
 use crate::RetryableResult;
 use crate::encoding::EncodingSupport;
@@ -23,19 +23,19 @@ use crate::view::{User, Users};
 
 /// The pseudo field path that marks a row with values that could not be converted. The setting
 /// `accept` cannot name it.
-const UNCONVERTED_PATH: &str = "unconverted";
+const UNCONVERTED_PSEUDO_PATH: &str = "unconverted";
 
-pub(crate) const COLLISION: &str = "collision";
-pub(crate) const UNREADABLE: &str = "unreadable";
-const INCOMPLETE: &str = "incomplete";
-pub(crate) const DIFFERS: &str = "differs";
-const STRAY: &str = "stray";
-pub(crate) const PURGED: &str = "purged";
-const VANISHED: &str = "vanished";
+pub(crate) const KIND_COLLISION: &str = "collision";
+pub(crate) const KIND_UNREADABLE: &str = "unreadable";
+const KIND_INCOMPLETE: &str = "incomplete";
+pub(crate) const KIND_DIFFERS: &str = "differs";
+const KIND_STRAY_ID: &str = "stray";
+pub(crate) const KIND_PURGED: &str = "purged";
+const KIND_VANISHED: &str = "vanished";
 
 /// SQL for the `try_time` of a problem that is never retried. A retry would overwrite an account
 /// that may be newer than its row.
-pub(crate) const NO_RETRY: &str = "'infinity'::timestamptz";
+pub(crate) const NEVER_RETRY_TIME_SQL: &str = "'infinity'::timestamptz";
 
 /// The warning for a row that was never copied, and whose account may have changed since.
 const STALE_ROW_WARNING: &str = "the row may lack later changes of the account, such as a ban, so re-apply them to \
@@ -74,7 +74,7 @@ impl Problem {
     /// Whether the source row was rejected as a whole, so that none of its data was copied to the
     /// account.
     pub(crate) fn is_uncopied(&self) -> bool {
-        self.kind == UNREADABLE || self.cause == Some(ProblemCause::PasskeyTaken)
+        self.kind == KIND_UNREADABLE || self.cause == Some(ProblemCause::PasskeyTaken)
     }
 }
 
@@ -85,32 +85,32 @@ pub(crate) fn from_results(users: &Users, results: &ImportResults) -> Vec<Proble
         Some(match (user, results.get(id).filter(|result| result.code != 0)) {
             (User::Unreadable(why, cause), _) => Problem {
                 cause: *cause,
-                ..new(UNREADABLE, why.clone())
+                ..new(KIND_UNREADABLE, why.clone())
             },
-            (User::Absent { has_row: true }, Some(result)) if kind_of_rejection(result) == DIFFERS => {
-                new(DIFFERS, "the row is marked as deleted".to_owned())
+            (User::Absent { has_row: true }, Some(result)) if kind_of_rejection(result) == KIND_DIFFERS => {
+                new(KIND_DIFFERS, "the row is marked as deleted".to_owned())
             }
-            (User::Absent { .. }, Some(result)) if kind_of_rejection(result) == DIFFERS => {
-                new(DIFFERS, "the source has no such user".to_owned())
+            (User::Absent { .. }, Some(result)) if kind_of_rejection(result) == KIND_DIFFERS => {
+                new(KIND_DIFFERS, "the source has no such user".to_owned())
             }
             (User::Absent { .. }, Some(result)) => new(kind_of_rejection(result), result.message.clone()),
-            (User::Present(user), Some(result)) if kind_of_rejection(result) == DIFFERS => Problem {
+            (User::Present(user), Some(result)) if kind_of_rejection(result) == KIND_DIFFERS => Problem {
                 paths: Some(match user.losses.is_empty() {
                     true => differing_paths(result),
-                    false => format!("{}, {UNCONVERTED_PATH}", differing_paths(result)),
+                    false => format!("{}, {UNCONVERTED_PSEUDO_PATH}", differing_paths(result)),
                 }),
-                ..new(DIFFERS, detail_with_losses(Some(differing_paths(result)), user))
+                ..new(KIND_DIFFERS, describe_rejection_and_losses(Some(differing_paths(result)), user))
             },
             (User::Present(user), Some(result)) => Problem {
                 cause: (result.reason() == v1::Reason::CredentialExists)
                     .then_some(ProblemCause::PasskeyTaken),
                 ..new(
                     kind_of_rejection(result),
-                    detail_with_losses(Some(result.message.clone()), user),
+                    describe_rejection_and_losses(Some(result.message.clone()), user),
                 )
             },
             (User::Present(user), None) if !user.losses.is_empty() => {
-                new(INCOMPLETE, detail_with_losses(None, user))
+                new(KIND_INCOMPLETE, describe_rejection_and_losses(None, user))
             }
             (_, None) => return None,
         })
@@ -120,7 +120,7 @@ pub(crate) fn from_results(users: &Users, results: &ImportResults) -> Vec<Proble
 
 /// The problem's detail: the rejection, followed by the values that were not converted. A user has
 /// at most one problem, so the operator must see both before accepting it.
-pub(crate) fn detail_with_losses(rejection: Option<String>, user: &ConvertedSourceRow) -> String {
+pub(crate) fn describe_rejection_and_losses(rejection: Option<String>, user: &ConvertedSourceRow) -> String {
     let losses = user
         .losses
         .iter()
@@ -131,9 +131,9 @@ pub(crate) fn detail_with_losses(rejection: Option<String>, user: &ConvertedSour
 /// The kind of problem that a rejection stands for.
 pub(crate) fn kind_of_rejection(rejected: &v1::ImportItemResult) -> &'static str {
     match rejected.reason() {
-        v1::Reason::AccountDiffers => DIFFERS,
-        v1::Reason::IdentifierUnavailable | v1::Reason::CredentialExists => COLLISION,
-        _ => UNREADABLE,
+        v1::Reason::AccountDiffers => KIND_DIFFERS,
+        v1::Reason::IdentifierUnavailable | v1::Reason::CredentialExists => KIND_COLLISION,
+        _ => KIND_UNREADABLE,
     }
 }
 
@@ -174,9 +174,9 @@ pub(crate) async fn stop_retries(db: &Client) -> RetryableResult<()> {
     // Withdraw the acceptance of differences and of uncopied rows. Their accounts may have changed
     // although the description has not, so the operator must review them again.
     let sql = format!(
-        "UPDATE holdfast_move.problems SET try_time = {NO_RETRY},
-         accepted = accepted AND kind <> '{DIFFERS}' AND NOT {}",
-        ProblemColumns::detect(db).await?.is_uncopied_sql()
+        "UPDATE holdfast_move.problems SET try_time = {NEVER_RETRY_TIME_SQL},
+         accepted = accepted AND kind <> '{KIND_DIFFERS}' AND NOT {}",
+        ProblemColumnsSql::detect(db).await?.is_uncopied_sql()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -184,9 +184,9 @@ pub(crate) async fn stop_retries(db: &Client) -> RetryableResult<()> {
 /// Replaces the problems of these users. An acceptance holds while the problem stays the same.
 ///
 /// `is_written` tells whether an import found the problems, rather than a comparison. A new problem
-/// from a comparison gets [`NO_RETRY`], because its account may be newer than its row. A collision
-/// of identifiers is still retried, because all other fields are then equal. No other problem
-/// replaces [`PURGED`].
+/// from a comparison gets [`NEVER_RETRY_TIME_SQL`], because its account may be newer than its row.
+/// A collision of identifiers is still retried, because all other fields are then equal. No other
+/// problem replaces [`KIND_PURGED`].
 pub(crate) async fn store(
     db: &Client,
     users: &Users,
@@ -197,7 +197,7 @@ pub(crate) async fn store(
         return Ok(());
     }
     let (facts, has_columns) = match SetupVersion::detect(db).await? {
-        SetupVersion::Current => (ProblemColumns::for_current_setup(), true),
+        SetupVersion::Current => (ProblemColumnsSql::for_current_setup(), true),
         _ => (released::problem_columns_from_detail(), false),
     };
     let [columns, values, updates] = match has_columns {
@@ -210,20 +210,20 @@ pub(crate) async fn store(
     };
     let (was_uncopied, is_uncopied) = (
         facts.is_uncopied_sql(),
-        ProblemColumns::for_current_setup().is_uncopied_sql(),
+        ProblemColumnsSql::for_current_setup().is_uncopied_sql(),
     );
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
-                         AND NOT (user_id = ANY ($6) AND (kind = '{PURGED}' OR {was_uncopied} AND NOT $5)))
+                         AND NOT (user_id = ANY ($6) AND (kind = '{KIND_PURGED}' OR {was_uncopied} AND NOT $5)))
          INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time {columns})
          SELECT user_id, kind, detail,
-                CASE WHEN $5 OR kind = '{COLLISION}' AND NOT {is_uncopied} THEN now() ELSE {NO_RETRY} END {values}
+                CASE WHEN $5 OR kind = '{KIND_COLLISION}' AND NOT {is_uncopied} THEN now() ELSE {NEVER_RETRY_TIME_SQL} END {values}
          FROM unnest($2::text[], $3::text[], $4::text[], $7::text[], $8::text[])
               found (user_id, kind, detail, cause, paths)
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
-             try_time = coalesce(nullif(excluded.try_time, {NO_RETRY}), p.try_time),
+             try_time = coalesce(nullif(excluded.try_time, {NEVER_RETRY_TIME_SQL}), p.try_time),
              accepted = p.accepted AND p.detail = excluded.detail {updates}
-         WHERE p.kind <> '{PURGED}'"
+         WHERE p.kind <> '{KIND_PURGED}'"
     );
     let all: Vec<&String> = users.keys().collect();
     // A soft-deleted row compares equal to any deleted account. That proves nothing, so the user's
@@ -265,7 +265,7 @@ pub(crate) async fn store(
 
 /// The users among `ids` whose problems say that their rows were never copied.
 pub(crate) async fn uncopied_user_ids(db: &Client, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
-    let is_uncopied = ProblemColumns::detect(db).await?.is_uncopied_sql();
+    let is_uncopied = ProblemColumnsSql::detect(db).await?.is_uncopied_sql();
     let sql =
         format!("SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {is_uncopied}");
     let rows = db.query(&sql, &[&ids]).await?;
@@ -276,24 +276,24 @@ pub(crate) async fn uncopied_user_ids(db: &Client, ids: &[String]) -> RetryableR
 pub(crate) async fn ids_without_problem(db: &Client, ids: &[&String]) -> RetryableResult<Vec<String>> {
     let sql = "SELECT unnest($1::text[])
                EXCEPT SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind <> $2";
-    let rows = db.query(sql, &[&ids, &STRAY]).await?;
+    let rows = db.query(sql, &[&ids, &KIND_STRAY_ID]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
 
 /// Stores a `stray` problem for each of these queued IDs, which do not fit the view's ID type. The
 /// trigger may have missed any user's change, so only an operator can clear such a problem.
-pub(crate) async fn store_stray_problems(db: &Client, ids: &[String]) -> RetryableResult<()> {
+pub(crate) async fn store_stray_id_problems(db: &Client, ids: &[String]) -> RetryableResult<()> {
     let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail) SELECT unnest($1::text[]), $2, $3
                ON CONFLICT DO NOTHING";
     let detail = "a trigger has queued this ID, which the view cannot have, so a change may be lost; check \
                   the columns in [tables]";
-    db.execute(sql, &[&ids, &STRAY, &detail]).await?;
+    db.execute(sql, &[&ids, &KIND_STRAY_ID, &detail]).await?;
     Ok(())
 }
 
 /// Records that `run` has refused to delete these accounts, because too many users (`count`)
 /// disappeared from the view within a minute. Returns the problem's detail.
-pub(crate) async fn store_vanished_problems(
+pub(crate) async fn store_vanished_user_problems(
     db: &Client,
     ids: &[&String],
     count: usize,
@@ -311,17 +311,17 @@ pub(crate) async fn store_vanished_problems(
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail, accepted = false {update}"
     );
     let detail = format!("{count} users have vanished from the view within a minute");
-    db.execute(&sql, &[&ids, &VANISHED, &detail]).await?;
+    db.execute(&sql, &[&ids, &KIND_VANISHED, &detail]).await?;
     Ok(detail)
 }
 
-/// The highest count that [`store_vanished_problems`] has stored for one of these users, or 0.
+/// The highest count that [`store_vanished_user_problems`] has stored for one of these users, or 0.
 pub(crate) async fn stored_vanished_user_count(db: &Client, ids: &[&String]) -> RetryableResult<usize> {
-    let vanished = ProblemColumns::detect(db).await?.vanished;
+    let vanished = ProblemColumnsSql::detect(db).await?.vanished;
     let sql = format!(
         "SELECT coalesce(max({vanished}), 0) FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2"
     );
-    let count: i64 = db.query_one(&sql, &[&ids, &VANISHED]).await?.get(0);
+    let count: i64 = db.query_one(&sql, &[&ids, &KIND_VANISHED]).await?.get(0);
     Ok(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
@@ -332,8 +332,8 @@ pub(crate) async fn queue_retries(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id)
          SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
-         AND NOT {} AND try_time < {NO_RETRY} ORDER BY try_time LIMIT 50",
-        ProblemColumns::detect(db)
+         AND NOT {} AND try_time < {NEVER_RETRY_TIME_SQL} ORDER BY try_time LIMIT 50",
+        ProblemColumnsSql::detect(db)
             .await?
             .has_cause_sql(ProblemCause::ViewFails)
     );
@@ -344,7 +344,7 @@ pub(crate) async fn queue_retries(db: &Client) -> RetryableResult<()> {
 pub(crate) async fn retry_collisions(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "INSERT INTO holdfast_move.queue (user_id, compare_only)
-         SELECT user_id, try_time = {NO_RETRY} FROM holdfast_move.problems
+         SELECT user_id, try_time = {NEVER_RETRY_TIME_SQL} FROM holdfast_move.problems
          WHERE kind = 'collision' AND NOT accepted"
     );
     Ok(db.batch_execute(&sql).await?)
@@ -354,10 +354,10 @@ pub(crate) async fn retry_collisions(db: &Client) -> RetryableResult<()> {
 pub(crate) async fn accept(db: &Client, ids: &[String]) -> RetryableResult<Vec<String>> {
     let sql = format!(
         "WITH done AS (UPDATE holdfast_move.problems SET accepted = true WHERE user_id = ANY ($1)
-                       RETURNING user_id, {} AND try_time = {NO_RETRY} AS may_be_newer)
+                       RETURNING user_id, {} AND try_time = {NEVER_RETRY_TIME_SQL} AS may_be_newer)
          SELECT user_id, may_be_newer IS TRUE FROM unnest($1::text[]) user_id LEFT JOIN done USING (user_id)
          WHERE may_be_newer IS NOT FALSE",
-        ProblemColumns::detect(db).await?.is_uncopied_sql()
+        ProblemColumnsSql::detect(db).await?.is_uncopied_sql()
     );
     let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
         (id, true) => format!("warning: --accept names {id:?}: {STALE_ROW_WARNING}"),

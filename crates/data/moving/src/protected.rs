@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio_postgres::{Client, Row};
 
 use crate::hidden::{self, PageRange};
-use crate::problems::{DIFFERS, Problem};
+use crate::problems::{KIND_DIFFERS, Problem};
 use crate::released::{self, SetupVersion};
 use crate::session::Session;
 use crate::state::State;
@@ -50,20 +50,20 @@ impl ProtectionReason {
 
 /// An entry in the list of protected rows.
 #[derive(Clone, Copy)]
-pub(crate) struct Protection {
+pub(crate) struct RowProtection {
     pub(crate) reason: ProtectionReason,
     /// Set by `holdfast move settle`. The account's changes after this revision are replicated to
     /// the source row again.
     pub(crate) settled: Option<u64>,
 }
 
-pub(crate) type ProtectionsByUser = BTreeMap<String, Protection>;
+pub(crate) type ProtectionsByUser = BTreeMap<String, RowProtection>;
 
 /// The entries of these users in the list of protected rows.
 pub(crate) async fn read_protections(db: &Client, ids: &[String]) -> RetryableResult<ProtectionsByUser> {
     let sql =
         "SELECT user_id, reason, settled_revision FROM holdfast_move.protected WHERE user_id = ANY ($1)";
-    let listed = |row: &Row| Protection {
+    let listed = |row: &Row| RowProtection {
         reason: (ProtectionReason::ALL
             .into_iter()
             .find(|one| one.name() == row.get::<_, &str>(1)))
@@ -89,8 +89,8 @@ pub(crate) async fn update_protected_list(
 }
 
 /// Updates the list with the problems `found` by an import or a comparison of these users. Hidden
-/// users must already be [treated as soft-deleted](hidden::treat_as_soft_deleted).
-pub(crate) async fn update_from_problems(
+/// users must already be [treated as soft-deleted](hidden::mark_hidden_users_soft_deleted).
+pub(crate) async fn update_protected_list_from_problems(
     db: &Client,
     users: &Users,
     found: &[Problem],
@@ -112,7 +112,7 @@ pub(crate) async fn update_from_problems(
                 ProtectionReason::Uncopied
             };
             added.extend((!is_switched).then(|| (id.clone(), reason)));
-        } else if !user.has_row() || problem.is_none_or(|one| one.kind != DIFFERS) {
+        } else if !user.has_row() || problem.is_none_or(|one| one.kind != KIND_DIFFERS) {
             removed.push(id.clone());
         }
     }
@@ -135,7 +135,7 @@ impl Session<'_> {
 
     /// Adds all rows that the view hides to the list of protected rows, unless the migration's
     /// epoch is no longer `epoch`.
-    pub(crate) async fn protect_hidden_rows(&self, epoch: i64) -> RetryableResult<()> {
+    pub(crate) async fn protect_rows_hidden_by_view(&self, epoch: i64) -> RetryableResult<()> {
         for part in PageRange::list_for_all_tables(self.db).await? {
             let ids_without_rows = self
                 .view
@@ -165,7 +165,7 @@ impl Session<'_> {
         // for a comparison.
         let new = new.iter().map(|row| row.get(0)).collect();
         let mut users = Box::pin(self.view.read_users(db, &new)).await?;
-        hidden::treat_as_soft_deleted(db, &mut users).await?;
+        hidden::mark_hidden_users_soft_deleted(db, &mut users).await?;
         users.retain(|_, user| !user.is_soft_deleted());
         queue::add(db, &Vec::from_iter(users.into_keys()), true).await
     }
@@ -183,13 +183,13 @@ impl Session<'_> {
         (migration.notify)("looking for rows that were never copied; replication waits until then");
         let mut next = Some(None);
         while let Some(after) = next {
-            let (rows, last) = view.throttled_page_rows(db, after.as_deref()).await?;
+            let (rows, last) = view.read_page_rows_throttled(db, after.as_deref()).await?;
             let page = view.convert_rows(rows).await?;
             self.protect_uncopied_rows_in_page(db, &page, state.epoch).await?;
             next = last.map(Some);
         }
-        self.protect_hidden_rows(state.epoch).await?;
-        released::correct_protected_list(db).await?;
+        self.protect_rows_hidden_by_view(state.epoch).await?;
+        released::correct_protected_list_from_old_setup(db).await?;
         mark_protected_list_complete(db, state).await
     }
 }

@@ -6,13 +6,13 @@
 
 use holdfast_client::v1::AccountState::{Deleted, Merged};
 
-use crate::problems::{NO_RETRY, PURGED};
+use crate::problems::{NEVER_RETRY_TIME_SQL, KIND_PURGED};
 use crate::session::Session;
 use crate::{RetryableResult, hidden, queue};
 
 impl Session<'_> {
-    /// Stores the problem [`PURGED`] for each row whose account is purged, and removes that problem
-    /// from all other users.
+    /// Stores the problem [`KIND_PURGED`] for each row whose account is purged, and removes that
+    /// problem from all other users.
     pub(crate) async fn report_rows_of_purged_accounts(&self) -> RetryableResult<()> {
         let Session {
             db, view, migration, ..
@@ -39,19 +39,19 @@ impl Session<'_> {
         }
         let sql = format!(
             "INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time)
-             VALUES ($1, $2, 'the account was purged, but its row remains', {NO_RETRY})
+             VALUES ($1, $2, 'the account was purged, but its row remains', {NEVER_RETRY_TIME_SQL})
              ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
-                 try_time = {NO_RETRY}, accepted = p.accepted AND p.kind = excluded.kind"
+                 try_time = {NEVER_RETRY_TIME_SQL}, accepted = p.accepted AND p.kind = excluded.kind"
         );
         for id in &found {
-            db.execute(&sql, &[id, &PURGED]).await?;
+            db.execute(&sql, &[id, &KIND_PURGED]).await?;
         }
         // Clear the `purged` problem of all other users, and compare them again. In a restored
         // cluster, their accounts may exist again, and differ from their rows.
         let sql = "WITH ended AS (DELETE FROM holdfast_move.problems
                                   WHERE kind = $1 AND user_id <> ALL ($2) RETURNING user_id)
                    INSERT INTO holdfast_move.queue (user_id, compare_only) SELECT user_id, true FROM ended";
-        db.execute(sql, &[&PURGED, &found]).await?;
+        db.execute(sql, &[&KIND_PURGED, &found]).await?;
         // Queue the users for another comparison, because a row may have been deleted since it was
         // read.
         queue::add(db, &found, true).await

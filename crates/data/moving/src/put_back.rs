@@ -26,7 +26,7 @@ pub(crate) const BEGIN_BYPASSING_FENCE: &str = "BEGIN; SET LOCAL holdfast_move.p
 /// How many accounts the dry run before a switch passes to `put_back`.
 const DRY_RUN_ACCOUNTS: usize = 20;
 
-pub(crate) struct PutBack {
+pub(crate) struct PutBackStatement {
     statement: Statement,
     encoding: EncodingSupport,
 }
@@ -41,7 +41,7 @@ pub(crate) struct PutBackArguments {
     original_hash: Option<Secret<String>>,
 }
 
-impl PutBack {
+impl PutBackStatement {
     pub(crate) async fn prepare(db: &Client, settings: &Settings) -> RetryableResult<Self> {
         let sql =
             "SELECT format('SELECT %s.%I($1::text::jsonb, $2::text[])', pronamespace::regnamespace, proname)
@@ -56,7 +56,7 @@ impl PutBack {
             .query_opt(sql, &[&settings.put_back])
             .await?
             .ok_or_else(missing)?;
-        Ok(PutBack {
+        Ok(PutBackStatement {
             statement: db.prepare(call.get(0)).await?,
             encoding: EncodingSupport::default(),
         })
@@ -85,7 +85,7 @@ impl PutBack {
             let mut account = change
                 .account
                 .ok_or_else(|| Error::invalid("the realm is being purged"))?;
-            restrictions::hide_lockout(&mut account, stores_lockouts);
+            restrictions::hide_lockout_from_put_back(&mut account, stores_lockouts);
             // Skip the call if only a lockout or an expiry has changed, and the row already has the
             // account's restrictions. A needless call could turn another restriction of a
             // locked-out user into a ban.
@@ -103,7 +103,7 @@ impl PutBack {
                 change.fields.retain(|field| field != "credentials");
             }
             let original_hash = match &rows[&id] {
-                User::Present(row) => keep_original_hash(&mut secrets, row),
+                User::Present(row) => restore_row_hash_if_unchanged(&mut secrets, row),
                 _ => None,
             };
             let json = serde_json::to_string(&AccountJson::with_secrets(account, secrets));
@@ -122,12 +122,12 @@ impl PutBack {
     }
 
     /// Calls the function for each change, in order and pipelined.
-    pub(crate) async fn call(&self, db: &Client, all: &[PutBackArguments]) -> Result<(), FailedCall> {
+    pub(crate) async fn call(&self, db: &Client, all: &[PutBackArguments]) -> Result<(), PutBackFailure> {
         let calls = all.iter().map(async |one| {
             let called = db.execute(&self.statement, &[&one.account, &one.fields]).await;
             called
                 .map(drop)
-                .map_err(|error| FailedCall(one.id.clone(), error))
+                .map_err(|error| PutBackFailure(one.id.clone(), error))
         });
         calls.collect::<FuturesOrdered<_>>().try_collect().await
     }
@@ -152,7 +152,7 @@ fn has_unconverted_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool
 
 /// If the password is unchanged, replaces its hash with the row's original text, and returns that.
 /// The old service may not understand Holdfast's normalized format.
-fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow) -> Option<Secret<String>> {
+fn restore_row_hash_if_unchanged(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow) -> Option<Secret<String>> {
     let converted = password_hash(row.item.secrets.as_ref()?)?;
     let stored = secrets
         .credentials
@@ -168,12 +168,12 @@ fn keep_original_hash(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow
 }
 
 /// The ID of the account for which `put_back` has failed, and PostgreSQL's error.
-pub(crate) struct FailedCall(String, tokio_postgres::Error);
+pub(crate) struct PutBackFailure(String, tokio_postgres::Error);
 
-impl From<FailedCall> for AttemptError {
+impl From<PutBackFailure> for AttemptError {
     /// Treat the error as transient, because the operator can fix the SQL function while `run`
     /// retries.
-    fn from(FailedCall(id, error): FailedCall) -> Self {
+    fn from(PutBackFailure(id, error): PutBackFailure) -> Self {
         let why = message_with_hint(&redact_error(error));
         AttemptError::Passing(format!("put_back fails for the account {id}: {why}"))
     }
@@ -212,14 +212,14 @@ impl Session<'_> {
     /// transaction, because the application is still writing.
     pub(crate) async fn dry_run_put_back(&self) -> RetryableResult<()> {
         let Session { db, migration, .. } = self;
-        let mut put_back = PutBack::prepare(db, &migration.settings).await?;
+        let mut put_back = PutBackStatement::prepare(db, &migration.settings).await?;
         let mut accounts = migration.watch(Some(&[])).await?;
         let mut message = accounts.next().await?;
         while message.changes.is_empty() && message.complete_time.is_none() {
             message = accounts.next().await?;
         }
         let protected = self.protections_for_changes(&message.changes).await?;
-        self.withhold_changes(&mut message.changes, &protected);
+        self.withhold_changes_to_protected_rows(&mut message.changes, &protected);
         message.changes.truncate(DRY_RUN_ACCOUNTS);
         for change in &mut message.changes {
             change.fields = writable_field_paths(change);
@@ -249,7 +249,7 @@ impl Session<'_> {
             }
             match tried {
                 Ok(()) => {}
-                Err(FailedCall(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                Err(PutBackFailure(id, error)) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     let writer = catalog::describe_oldest_writer(db, &migration.settings).await?;
                     let why = format!("a long transaction holds the rows of the user {id} ({writer})");
                     return Err(AttemptError::Passing(why));

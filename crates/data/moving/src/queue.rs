@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::NO_RETRY;
+use crate::problems::NEVER_RETRY_TIME_SQL;
 use crate::view::USERS_PER_PAGE;
 
 /// A batch of the oldest entries in the queue.
@@ -24,7 +24,7 @@ impl QueueBatch {
         // that must not be retried.
         let sql = format!(
             "SELECT entry, user_id, compare_only AND coalesce(
-                 (SELECT kind = 'differs' OR try_time = {NO_RETRY}
+                 (SELECT kind = 'differs' OR try_time = {NEVER_RETRY_TIME_SQL}
                   FROM holdfast_move.problems p WHERE p.user_id = q.user_id), true)
              FROM holdfast_move.queue q ORDER BY entry LIMIT $1"
         );

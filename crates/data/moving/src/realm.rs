@@ -36,10 +36,10 @@ pub(crate) fn is_mirror_of(realm: &v1::Realm, state: &State) -> bool {
     realm
         .mirror
         .as_ref()
-        .is_some_and(|mirror| mirror.source == state.source_name())
+        .is_some_and(|mirror| mirror.source == state.mirror_source_name())
 }
 
-pub(crate) fn require_deletion_grace(realm: &v1::Realm) -> RetryableResult<()> {
+pub(crate) fn require_min_deletion_grace(realm: &v1::Realm) -> RetryableResult<()> {
     let grace = realm.config.as_ref().and_then(|config| config.deletion_grace);
     if grace.is_some_and(|grace| grace.seconds >= DELETION_GRACE_SECONDS_MIN) {
         return Ok(());
@@ -84,7 +84,7 @@ impl Session<'_> {
             all.extend(
                 accounts
                     .into_iter()
-                    .map(|one| (view.source_id(&one.account_id), one)),
+                    .map(|one| (view.id_in_source_format(&one.account_id), one)),
             );
         }
         Ok(all)
@@ -143,23 +143,23 @@ impl Move {
         if is_mirror_of(&realm, state) {
             return Ok(realm);
         }
-        self.require_not_finished(state, &realm).await?;
+        self.require_move_not_finished(state, &realm).await?;
         Err(refusal(
             format!(
                 "{} is not the mirror of this move, {}",
                 self.realm,
-                state.source_name()
+                state.mirror_source_name()
             ),
             "if the source takes the writes, `holdfast move run --confirm REALM` overwrites the realm",
         ))
     }
 
     /// Fails if a move to this realm is finished. The source may be a standby that has missed that.
-    pub(crate) async fn require_not_finished(&self, state: &State, realm: &v1::Realm) -> RetryableResult<()> {
-        if realm.mirror.is_some() || !self.was_switched().await? {
+    pub(crate) async fn require_move_not_finished(&self, state: &State, realm: &v1::Realm) -> RetryableResult<()> {
+        if realm.mirror.is_some() || !self.was_switch_ever_attempted().await? {
             return Ok(());
         }
-        let (id, source) = (self.realm.trim_start_matches("realms/"), state.source_name());
+        let (id, source) = (self.realm.trim_start_matches("realms/"), state.mirror_source_name());
         Err(refusal(
             format!(
                 "{} takes the writes, and is no longer the mirror of this move",
@@ -174,7 +174,7 @@ impl Move {
     }
 
     /// Fails if another realm of the cluster is the mirror of this move.
-    pub(crate) async fn require_no_other_realm(&self, state: &State) -> RetryableResult<()> {
+    pub(crate) async fn require_no_other_mirror_realm(&self, state: &State) -> RetryableResult<()> {
         let mut request = v1::ListRealmsRequest::default();
         loop {
             let page = self.client.list_realms(request.clone(), &self.call).await?;
@@ -211,12 +211,12 @@ impl Move {
         {
             return Ok(false);
         }
-        self.was_switched().await
+        self.was_switch_ever_attempted().await
     }
 
     /// Whether a migration has ever attempted the cutover to this realm. Only a cutover registers
     /// the migration's change feed consumer, so this checks for that consumer.
-    pub(crate) async fn was_switched(&self) -> RetryableResult<bool> {
+    pub(crate) async fn was_switch_ever_attempted(&self) -> RetryableResult<bool> {
         let request = v1::ListConsumersRequest {
             parent: self.realm.clone(),
             consistency: None,
@@ -231,7 +231,7 @@ impl Move {
     /// The caller must read `realm`, with its etag, before this function checks the phase. A
     /// rollback changes first the phase and then the etag. So a stalled process fails one of the
     /// two checks, and cannot reopen the realm.
-    pub(crate) async fn set_mirror(
+    pub(crate) async fn set_mirror_switched(
         &self,
         db: &Client,
         state: &State,
@@ -247,7 +247,7 @@ impl Move {
         let request = v1::SetMirrorRequest {
             name: realm.name,
             mirror: Some(v1::Mirror {
-                source: state.source_name(),
+                source: state.mirror_source_name(),
                 switched,
                 ..v1::Mirror::default()
             }),

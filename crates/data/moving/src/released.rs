@@ -12,10 +12,10 @@ use holdfast_client::v1::AccountState::{Active, Deleted, PendingDeletion, Suspen
 use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Undeleted};
 use tokio_postgres::Client;
 
-use crate::problems::{self, ProblemCause, ProblemColumns};
+use crate::problems::{self, ProblemCause, ProblemColumnsSql};
 use crate::session::Session;
 use crate::view::User;
-use crate::withheld::{SOURCE_DELETED, has_restriction};
+use crate::withheld::{SOURCE_DELETED_CODE, has_restriction};
 use crate::{RetryableResult, hidden};
 
 pub(crate) const OLD_SETUP_WARNING: &str = "warning: the setup is that of an earlier release, which protects deleted \
@@ -48,7 +48,7 @@ impl SetupVersion {
 
 /// SQL expressions that derive the columns `cause`, `paths` and `vanished` from `detail`, for old
 /// setups that lack them. The matched phrases must not change while this module exists.
-pub(crate) fn problem_columns_from_detail() -> ProblemColumns {
+pub(crate) fn problem_columns_from_detail() -> ProblemColumnsSql {
     let causes = [
         (ProblemCause::ViewFails, "the view fails for this user%"),
         (ProblemCause::Merged, "its account is merged into another%"),
@@ -59,7 +59,7 @@ pub(crate) fn problem_columns_from_detail() -> ProblemColumns {
         (ProblemCause::PasskeyTaken, "%has a passkey with this id%"),
     ];
     let cases = causes.map(|(cause, words)| format!("WHEN detail LIKE '{words}' THEN '{}'", cause.name()));
-    ProblemColumns {
+    ProblemColumnsSql {
         cause: format!("CASE {} END", cases.join(" ")),
         paths: "string_to_array(detail, ', ')",
         vanished: "substring(detail FROM '^([0-9]+) users have vanished')::bigint",
@@ -69,7 +69,7 @@ pub(crate) fn problem_columns_from_detail() -> ProblemColumns {
 /// Fills the columns `cause`, `paths` and `vanished` of the problems that an earlier release stored
 /// without them.
 pub(crate) async fn migrate_problems(db: &Client) -> RetryableResult<()> {
-    let ProblemColumns {
+    let ProblemColumnsSql {
         cause,
         paths,
         vanished,
@@ -83,7 +83,7 @@ pub(crate) async fn migrate_problems(db: &Client) -> RetryableResult<()> {
 
 /// Corrects a newly built list of protected rows, using the problems and the table `inactive` that
 /// an earlier release has stored.
-pub(crate) async fn correct_protected_list(db: &Client) -> RetryableResult<()> {
+pub(crate) async fn correct_protected_list_from_old_setup(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "-- A person may have cleared the mark of a row whose account is still deleted.
          INSERT INTO holdfast_move.protected (user_id)
@@ -96,13 +96,13 @@ pub(crate) async fn correct_protected_list(db: &Client) -> RetryableResult<()> {
          INSERT INTO holdfast_move.protected (user_id, reason)
          SELECT user_id, 'unread' FROM holdfast_move.problems WHERE {}
          ON CONFLICT (user_id) DO UPDATE SET reason = excluded.reason",
-        ProblemColumns::for_current_setup().is_uncopied_sql()
+        ProblemColumnsSql::for_current_setup().is_uncopied_sql()
     );
     Ok(db.batch_execute(&sql).await?)
 }
 
 /// Whether the account was missing, deleted or merged before this change.
-fn was_absent_before(change: &v1::AccountChange) -> bool {
+fn account_was_absent_before(change: &v1::AccountChange) -> bool {
     match change.kind() {
         Created | Undeleted | MergeUndone => true,
         DeletionRequested => false,
@@ -127,7 +127,7 @@ impl Session<'_> {
             // Changes of a still deleted account must reach the row, because a promoted standby may
             // have missed the deletion.
             let is_revived = (change.account.as_ref()).is_some_and(|account| {
-                account.state() == Suspended && has_restriction(account, SOURCE_DELETED)
+                account.state() == Suspended && has_restriction(account, SOURCE_DELETED_CODE)
             });
             let is_soft_deleted = match users[id] {
                 User::Present(_) | User::Unreadable(..) => is_revived,
@@ -135,7 +135,7 @@ impl Session<'_> {
                 // The view may also hide a user who is not deleted, and this change may make the
                 // row visible again. So a hidden row counts only if the account was deleted or
                 // missing.
-                User::Absent { .. } => hidden.contains(id) && (is_revived || was_absent_before(change)),
+                User::Absent { .. } => hidden.contains(id) && (is_revived || account_was_absent_before(change)),
             };
             marked.extend(is_soft_deleted.then(|| id.clone()));
         }
@@ -152,14 +152,14 @@ impl Session<'_> {
 
 /// The users that a batch of changes adds to the table `inactive`, and those that it removes.
 #[derive(Default)]
-pub(crate) struct InactiveTableUpdate {
+pub(crate) struct InactiveUsersUpdate {
     inactive: Vec<String>,
     purged: Vec<String>,
 }
 
-impl InactiveTableUpdate {
+impl InactiveUsersUpdate {
     pub(crate) fn from_changes(session: &Session<'_>, changes: &[v1::AccountChange]) -> Self {
-        let mut inactive_update = InactiveTableUpdate::default();
+        let mut inactive_update = InactiveUsersUpdate::default();
         for change in changes {
             match change.account.as_ref().map(v1::Account::state) {
                 // An active user stays in the table `inactive`, because only a later change may

@@ -15,7 +15,7 @@ use prost_types::Timestamp;
 
 use crate::RetryableResult;
 use crate::importer::{ImportResults, Importer};
-use crate::problems::{self, DIFFERS, ProblemColumns};
+use crate::problems::{self, KIND_DIFFERS, ProblemColumnsSql};
 use crate::queue;
 use crate::session::Session;
 use crate::view::{USERS_PER_PAGE, User, Users};
@@ -44,7 +44,7 @@ pub(crate) fn is_lockout(restriction: &v1::Restriction) -> bool {
 /// Keeps `put_back` from turning a temporary lockout into a ban, as it usually does for the state
 /// `SUSPENDED`. The lockout stays among the restrictions only if the source can store it with its
 /// expiry time (`stores_lockouts`).
-pub(crate) fn hide_lockout(account: &mut v1::Account, stores_lockouts: bool) {
+pub(crate) fn hide_lockout_from_put_back(account: &mut v1::Account, stores_lockouts: bool) {
     if account.state() == v1::AccountState::Suspended && account.restrictions.iter().all(is_lockout) {
         account.set_state(v1::AccountState::Active);
     }
@@ -146,7 +146,7 @@ impl Session<'_> {
         is_switched: bool,
     ) -> RetryableResult<()> {
         let differs = |result: &v1::ImportItemResult| {
-            problems::kind_of_rejection(result) == DIFFERS
+            problems::kind_of_rejection(result) == KIND_DIFFERS
                 && problems::violated_fields(result).contains(&RESTRICTIONS_PATH.to_owned())
         };
         let ids = results
@@ -188,8 +188,8 @@ impl Session<'_> {
     /// The users whose stored problems have one of these paths.
     async fn users_with_differing_paths(&self, wanted: &[&str]) -> RetryableResult<Vec<String>> {
         let sql = format!(
-            "SELECT user_id FROM holdfast_move.problems WHERE kind = '{DIFFERS}' AND {} && $1::text[]",
-            ProblemColumns::detect(self.db).await?.paths
+            "SELECT user_id FROM holdfast_move.problems WHERE kind = '{KIND_DIFFERS}' AND {} && $1::text[]",
+            ProblemColumnsSql::detect(self.db).await?.paths
         );
         let rows = self.db.query(&sql, &[&wanted]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())
@@ -197,7 +197,7 @@ impl Session<'_> {
 
     /// Queues the users whose bans differ for a new comparison, because an earlier release may have
     /// compared them by different rules.
-    pub(crate) async fn queue_differing_bans(&self) -> RetryableResult<()> {
+    pub(crate) async fn queue_users_with_differing_bans(&self) -> RetryableResult<()> {
         queue::add(
             self.db,
             &self
@@ -293,7 +293,7 @@ pub(crate) mod tests {
                 ..v1::Account::default()
             };
             let mut found = account(before);
-            hide_lockout(&mut found, stores_lockouts);
+            hide_lockout_from_put_back(&mut found, stores_lockouts);
             assert_eq!(found, account(after));
         }
     }

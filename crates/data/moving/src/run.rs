@@ -21,7 +21,7 @@ use self::forward::RecentDeletions;
 use crate::importer::Importer;
 use crate::queue::QueueBatch;
 use crate::released::{self, SetupVersion};
-use crate::session::{AdvisoryLock, PROTECTED_LIST_SUFFIX, Session};
+use crate::session::{AdvisoryLock, CONVERSION_ID_PROTECTED_LIST_SUFFIX, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
@@ -169,22 +169,22 @@ impl Move {
                     true => "the source has missed a switch, but has refused all writes",
                     false => "the realm was open without the fence, so the source may have taken writes",
                 };
-                self.restore_fence(db, state, why).await
+                self.reenable_fence(db, state, why).await
             }
             Phase::Mirroring | Phase::Fenced | Phase::Forced
                 if Box::pin(self.may_have_missed_rollback(db, &state, &realm)).await? =>
             {
-                self.restore_fence(db, state, realm::MISSED_ROLLBACK_MESSAGE)
+                self.reenable_fence(db, state, realm::MISSED_ROLLBACK_MESSAGE)
                     .await
             }
             Phase::Mirroring | Phase::Fenced => {
-                let generation = self.set_mirror(db, &state, realm, false, "").await?;
+                let generation = self.set_mirror_switched(db, &state, realm, false, "").await?;
                 (self.notify)("Holdfast follows the source");
                 self.repair_fence(db, &state).await?;
                 Box::pin(self.session(db).await?.replicate_to_realm(generation, deletions)).await
             }
             Phase::Opening => {
-                self.set_mirror(db, &state, realm, true, "").await?;
+                self.set_mirror_switched(db, &state, realm, true, "").await?;
                 state.enter_phase(db, Phase::Switched, None).await?;
                 (self.notify)("Holdfast takes the writes, and the source follows");
                 Ok(())
@@ -201,7 +201,7 @@ impl Move {
             }
             Phase::Closing => {
                 let session = self.session(db).await?;
-                self.set_mirror(db, &state, realm, false, "").await?;
+                self.set_mirror_switched(db, &state, realm, false, "").await?;
                 Box::pin(session.replicate_to_source(&state)).await
             }
             // A promoted standby may have missed a later switch. Only an operator knows which side
@@ -214,7 +214,7 @@ impl Move {
                 ))
             }
             Phase::Forced => {
-                self.set_mirror(db, &state, realm, false, "").await?;
+                self.set_mirror_switched(db, &state, realm, false, "").await?;
                 state.enter_phase(db, Phase::Mirroring, None).await
             }
         }
@@ -222,7 +222,7 @@ impl Move {
 
     /// Makes the source reject writes again (enables the fence). The source may lack changes, so it
     /// must not overwrite accounts.
-    async fn restore_fence(&self, db: &Client, mut state: State, why: &str) -> RetryableResult<()> {
+    async fn reenable_fence(&self, db: &Client, mut state: State, why: &str) -> RetryableResult<()> {
         // Drop the feed cursor that `back --force` has left. It is older than the writes that the
         // source has taken since.
         db.execute(
@@ -309,19 +309,19 @@ impl Move {
         // After a failover, only a realm that is already this migration's mirror can prove that the
         // promoted standby has missed no cutover.
         if closes && timeline::has_unhandled_failover(db).await? {
-            Box::pin(self.require_not_finished(state, &realm)).await?;
+            Box::pin(self.require_move_not_finished(state, &realm)).await?;
             return Err(crate::refusal(
                 format!("a standby was promoted, and {target} cannot tell whether it has missed a switch"),
                 "check --realm and the endpoints; if it has missed none, run `holdfast move back --force`",
             ));
         }
-        realm::require_deletion_grace(&realm)?;
-        self.session(db).await?.require_plain_id_column().await?;
+        realm::require_min_deletion_grace(&realm)?;
+        self.session(db).await?.require_no_null_or_computed_ids().await?;
         let forget = "UPDATE holdfast_move.state
                       SET copied = 0, copied_through = NULL, is_copied = false, verified_with = NULL";
         db.batch_execute(forget).await?;
         if closes {
-            self.set_mirror(db, state, realm, false, confirm).await?;
+            self.set_mirror_switched(db, state, realm, false, confirm).await?;
         }
         db.execute("UPDATE holdfast_move.state SET target = $1", &[&target])
             .await?;
@@ -355,7 +355,7 @@ impl Session<'_> {
                 strays.push(id);
             }
         }
-        problems::store_stray_problems(db, &strays).await?;
+        problems::store_stray_id_problems(db, &strays).await?;
         Ok(entries)
     }
 
@@ -374,7 +374,7 @@ impl Session<'_> {
         // comparison is the last.
         let lagging = match (state.phase, &state.cursor, &state.complete_time) {
             (Phase::Switched, Some(_), Some(time)) => {
-                Box::pin(self.ignore_lag_differences(&mut users, &mut results, time)).await?
+                Box::pin(self.ignore_differences_due_to_lag(&mut users, &mut results, time)).await?
             }
             _ => BTreeSet::new(),
         };
@@ -391,14 +391,14 @@ impl Session<'_> {
         }
         // Treat rows that the view hides as soft-deleted, so that their stored problems are not
         // cleared.
-        hidden::treat_as_soft_deleted(self.db, &mut users).await?;
-        self.reclassify_problems(&users, &mut found, is_switched).await?;
-        Box::pin(self.mark_merged_problems(&mut found)).await?;
+        hidden::mark_hidden_users_soft_deleted(self.db, &mut users).await?;
+        self.correct_problem_kinds(&users, &mut found, is_switched).await?;
+        Box::pin(self.mark_problems_caused_by_merge(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await?;
         // Do not end the protection of rows that lag behind their accounts. Some of their fields
         // were not compared, so row and account may still differ.
         users.retain(|id, _| !lagging.contains(id));
-        protected::update_from_problems(self.db, &users, &found, is_switched).await
+        protected::update_protected_list_from_problems(self.db, &users, &found, is_switched).await
     }
 
     /// Stores which mapping and rules this process uses. A change invalidates the verification.
@@ -406,7 +406,7 @@ impl Session<'_> {
         let earlier = State::read(self.db).await?.conversion_id;
         // A `run` of an earlier release has stored its problems without the column `cause`.
         if self.setup == SetupVersion::Current
-            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(PROTECTED_LIST_SUFFIX))
+            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(CONVERSION_ID_PROTECTED_LIST_SUFFIX))
         {
             released::migrate_problems(self.db).await?;
         }

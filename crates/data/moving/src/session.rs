@@ -59,11 +59,11 @@ impl Move {
 
     /// Opens a session. Fails if the triggers would queue IDs that do not match the view's.
     pub(crate) async fn session<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
-        Box::pin(self.checked_session(db, self.unchecked_session(db))).await
+        Box::pin(self.session_with_id_check(db, self.session_without_id_check(db))).await
     }
 
     /// Awaits `session`, and fails if the triggers would queue IDs that do not match the view's.
-    pub(crate) async fn checked_session<'m>(
+    pub(crate) async fn session_with_id_check<'m>(
         &self,
         db: &Client,
         session: impl Future<Output = RetryableResult<Session<'m>>>,
@@ -81,7 +81,7 @@ impl Move {
             session.view.id_at,
         ))
         .await?;
-        id_check.require_no_fault()?;
+        id_check.require_consistent_id_columns()?;
         let wrong = catalog::triggers_on_wrong_column(db, &self.settings).await?;
         if !wrong.is_empty() {
             let hint = "run the SQL of `holdfast move setup` again, and verify";
@@ -90,12 +90,13 @@ impl Move {
         Ok(session)
     }
 
-    pub(crate) async fn unchecked_session<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
+    pub(crate) async fn session_without_id_check<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
         let rules = self.get_realm().await?.config.unwrap_or_default();
         self.session_with_rules(db, &rules).await
     }
 
-    /// Like [`unchecked_session`](Self::unchecked_session), with given rules instead of a cluster.
+    /// Like [`session_without_id_check`](Self::session_without_id_check), with given rules instead
+    /// of a cluster.
     pub(crate) async fn session_with_rules<'m>(
         &'m self,
         db: &'m Client,
@@ -112,14 +113,14 @@ impl Move {
 
 /// A suffix of the [conversion ID](Session::conversion_id). It shows that the command maintains the
 /// list of protected rows.
-pub(crate) const PROTECTED_LIST_SUFFIX: &str = " listing";
+pub(crate) const CONVERSION_ID_PROTECTED_LIST_SUFFIX: &str = " listing";
 
 impl Session<'_> {
     /// Identifies how this command converts rows. A verification counts only if `run` has the same
     /// ID.
     pub(crate) fn conversion_id(&self) -> String {
         let lists = if self.setup == SetupVersion::Current {
-            PROTECTED_LIST_SUFFIX
+            CONVERSION_ID_PROTECTED_LIST_SUFFIX
         } else {
             ""
         };
@@ -153,7 +154,7 @@ impl AdvisoryLock {
 }
 
 /// Whether `run` is connected.
-pub(crate) async fn is_running(db: &Client) -> RetryableResult<bool> {
+pub(crate) async fn is_run_command_connected(db: &Client) -> RetryableResult<bool> {
     let sql = "SELECT EXISTS (SELECT FROM pg_locks JOIN pg_database d ON d.oid = database
                WHERE locktype = 'advisory' AND granted AND datname = current_database()
                AND classid = $1::int AND objid = $2::int)";
@@ -164,9 +165,9 @@ pub(crate) async fn is_running(db: &Client) -> RetryableResult<bool> {
 }
 
 /// Waits a few seconds for `run`, which may be starting or connecting again.
-pub(crate) async fn require_run_connected(db: &Client) -> RetryableResult<()> {
+pub(crate) async fn require_run_command_connected(db: &Client) -> RetryableResult<()> {
     for _ in 0..200 {
-        if is_running(db).await? {
+        if is_run_command_connected(db).await? {
             return Ok(());
         }
         tokio::time::sleep(crate::POLL_INTERVAL).await;

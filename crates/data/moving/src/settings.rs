@@ -11,15 +11,15 @@ use crate::restrictions;
 
 /// The field paths that the setting `accept` may name, besides attributes. Any other difference
 /// could mean a lost account, password, ban, consent withdrawal or deletion.
-const ACCEPTABLE_PATHS: &str = "activity create_time display_name labels locale time_zone \
+const PATHS_ALLOWED_TO_DIFFER: &str = "activity create_time display_name labels locale time_zone \
     consents.history consents.missing consents.origin consents.source consents.text_version consents.time \
     credentials.display_name credentials.passkey credentials.recovery_codes credentials.times credentials.totp \
     identifiers.create_time identifiers.login_enabled identifiers.secondary identifiers.spelling \
     identifiers.verification restrictions.case_reference restrictions.code restrictions.expire_time";
 
 /// Whether the setting `accept` may name this path.
-pub(crate) fn is_acceptable_path(path: &str) -> bool {
-    path.starts_with("attributes.") || ACCEPTABLE_PATHS.split(' ').any(|one| one == path)
+pub(crate) fn is_path_allowed_to_differ(path: &str) -> bool {
+    path.starts_with("attributes.") || PATHS_ALLOWED_TO_DIFFER.split(' ').any(|one| one == path)
 }
 
 /// The content of `move.toml`. `docs/reference/moves.md` describes the fields.
@@ -58,9 +58,9 @@ impl Settings {
         if settings.tables.is_empty() {
             return Err("[tables] needs each table of the view, with the column of the user's ID".to_owned());
         }
-        if let Some(field) = settings.accept.iter().find(|field| !is_acceptable_path(field)) {
+        if let Some(field) = settings.accept.iter().find(|field| !is_path_allowed_to_differ(field)) {
             return Err(format!(
-                "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {ACCEPTABLE_PATHS}"
+                "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {PATHS_ALLOWED_TO_DIFFER}"
             ));
         }
         // Always accept different ban codes, because most sources have one flag for all bans. A

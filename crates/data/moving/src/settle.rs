@@ -18,11 +18,11 @@ use crate::importer::Importer;
 use crate::problems::{self, OpenProblems, Problem};
 use crate::protected::ProtectionReason;
 use crate::released::SetupVersion;
-use crate::session::{Session, require_run_connected};
+use crate::session::{Session, require_run_command_connected};
 use crate::state::{Phase, State};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::view::User;
-use crate::withheld::{SOURCE_DELETED, SOURCE_UNREADABLE, has_restriction};
+use crate::withheld::{SOURCE_DELETED_CODE, SOURCE_UNREADABLE_CODE, has_restriction};
 use crate::{Move, RetryableResult, protected, queue, refusal, without_retry};
 
 /// The side whose profile and identifiers win.
@@ -43,11 +43,11 @@ impl Move {
             let (db, state) = self.connect_with_step_lock(&[]).await?;
             let session = self.session(&db).await?;
             self.require_same_target(&state).await?;
-            require_run_connected(&db).await?;
-            let ids = [session.view.source_id(id)];
-            let (mut row, reason) = Box::pin(session.row_to_settle(&ids[0], &state)).await?;
+            require_run_command_connected(&db).await?;
+            let ids = [session.view.id_in_source_format(id)];
+            let (mut row, reason) = Box::pin(session.read_protected_row(&ids[0], &state)).await?;
             let name = format!("{}/accounts/{}", self.realm, ids[0]);
-            let account = self.live_account(&name).await?;
+            let account = self.get_live_account(&name).await?;
             let has_identifier = row
                 .account
                 .as_ref()
@@ -70,11 +70,11 @@ impl Move {
             if keep == Side::Row {
                 Box::pin(self.copy_profile(&name, row)).await?;
             }
-            let account = self.live_account(&name).await?;
+            let account = self.get_live_account(&name).await?;
             let sql = "UPDATE holdfast_move.protected SET settled_revision = $2 WHERE user_id = $1";
             db.execute(sql, &[&ids[0], &account.revision.cast_signed()])
                 .await?;
-            for code in [SOURCE_DELETED, SOURCE_UNREADABLE]
+            for code in [SOURCE_DELETED_CODE, SOURCE_UNREADABLE_CODE]
                 .into_iter()
                 .filter(|code| has_restriction(&account, code))
             {
@@ -98,7 +98,7 @@ impl Move {
         .await
     }
 
-    async fn live_account(&self, name: &str) -> RetryableResult<v1::Account> {
+    async fn get_live_account(&self, name: &str) -> RetryableResult<v1::Account> {
         let request = v1::GetAccountRequest {
             name: name.to_owned(),
             ..Default::default()
@@ -111,23 +111,23 @@ impl Move {
         account.filter(lives).ok_or_else(|| {
             refusal(
                 format!("{name} does not exist, or is deleted or merged"),
-                format!("undelete or unmerge it, or create it with --restriction {SOURCE_UNREADABLE}"),
+                format!("undelete or unmerge it, or create it with --restriction {SOURCE_UNREADABLE_CODE}"),
             )
         })
     }
 
-    /// Restricts the account with [`SOURCE_UNREADABLE`], and copies each active ban of the row,
-    /// unless the account has that ban for at least as long.
+    /// Restricts the account with [`SOURCE_UNREADABLE_CODE`], and copies each active ban of the
+    /// row, unless the account has that ban for at least as long.
     async fn copy_bans(&self, account: &v1::Account, row: &v1::ImportItem) -> RetryableResult<()> {
         let guard = v1::Restriction {
-            code: SOURCE_UNREADABLE.into(),
+            code: SOURCE_UNREADABLE_CODE.into(),
             ..Default::default()
         };
-        let end = |ban: &v1::Restriction| ban.expire_time.map_or((i64::MAX, 0), sort_key);
+        let end = |ban: &v1::Restriction| ban.expire_time.map_or((i64::MAX, 0), timestamp_sort_key);
         let of_row = row.account.iter().flat_map(|row| &row.restrictions);
         for ban in std::iter::once(&guard).chain(of_row) {
             let own = account.restrictions.iter().find(|own| own.code == ban.code);
-            if end(ban) <= own.map_or(sort_key(SystemTime::now().into()), end) {
+            if end(ban) <= own.map_or(timestamp_sort_key(SystemTime::now().into()), end) {
                 continue;
             }
             let request = v1::AddRestrictionRequest {
@@ -151,16 +151,16 @@ impl Move {
         };
         let own = Box::pin(self.client.list_consents(request, &self.call)).await?;
         let own_times: BTreeMap<_, _> = (own.records.iter())
-            .map(|one| (&one.purpose, one.time.map(sort_key)))
+            .map(|one| (&one.purpose, one.time.map(timestamp_sort_key)))
             .collect();
         let of_row = row.secrets.iter().flat_map(|secrets| &secrets.consents);
         for purpose in BTreeSet::from_iter(of_row.clone().map(|one| &one.purpose)) {
             let decisions = of_row.clone().filter(|one| one.purpose == *purpose);
-            let Some(last) = decisions.max_by_key(|one| (one.time.map(sort_key), !one.granted)) else {
+            let Some(last) = decisions.max_by_key(|one| (one.time.map(timestamp_sort_key), !one.granted)) else {
                 continue;
             };
             let is_withdrawn = own_times.contains_key(purpose) && !own.granted_purposes.contains(purpose);
-            let is_outdated = last.time.map(sort_key) < own_times.get(purpose).copied().flatten();
+            let is_outdated = last.time.map(timestamp_sort_key) < own_times.get(purpose).copied().flatten();
             if last.granted || is_withdrawn || is_outdated {
                 continue;
             }
@@ -229,7 +229,7 @@ impl Move {
 
     /// Gives the account the profile and the identifiers of the row.
     async fn copy_profile(&self, name: &str, mut row: v1::ImportItem) -> RetryableResult<()> {
-        let account = self.live_account(name).await?;
+        let account = self.get_live_account(name).await?;
         (row.index, row.etag) = (1, account.etag);
         row.account.get_or_insert_default().restrictions = account.restrictions;
         let options = ImportOptions::new(&self.realm, new_request_id(), v1::ImportMode::Upsert);
@@ -250,14 +250,14 @@ impl Move {
     }
 }
 
-fn sort_key(time: Timestamp) -> (i64, i32) {
+fn timestamp_sort_key(time: Timestamp) -> (i64, i32) {
     (time.seconds, time.nanos)
 }
 
 impl Session<'_> {
     /// Reads the user's source row. Fails unless the row is protected and can be converted
     /// completely.
-    async fn row_to_settle(
+    async fn read_protected_row(
         &self,
         id: &String,
         state: &State,
@@ -294,7 +294,7 @@ impl Session<'_> {
             // Check the account first, for a clearer error. The comparison below would report a
             // merged account as an unreadable row.
             self.migration
-                .live_account(&format!("{}/accounts/{id}", self.migration.realm))
+                .get_live_account(&format!("{}/accounts/{id}", self.migration.realm))
                 .await?;
         }
         let results = Importer::new(self.migration, None).send(&users).await?;
@@ -304,7 +304,7 @@ impl Session<'_> {
         let why = match (&users[id], rejected) {
             (_, Some(problem)) => problem.detail,
             (User::Present(row), _) if row.losses.is_empty() => return Ok((row.item.clone(), listed.reason)),
-            (User::Present(row), _) => problems::detail_with_losses(None, row),
+            (User::Present(row), _) => problems::describe_rejection_and_losses(None, row),
             _ => "it is hidden or marked as deleted".to_owned(),
         };
         Err(refusal(
@@ -332,7 +332,7 @@ impl Session<'_> {
             if line
                 .accounts
                 .iter()
-                .any(|one| self.view.source_id(&one.account_id) == *id)
+                .any(|one| self.view.id_in_source_format(&one.account_id) == *id)
             {
                 return Err(refusal(
                     format!("the user {merged:?} is merged into this one, and its row is protected too"),

@@ -15,7 +15,7 @@ impl Move {
     pub async fn setup(&self) -> Result<String, Error> {
         without_retry(Box::pin(async {
             let db = self.connect().await?;
-            let listed = catalog::listed_tables(&db, &self.settings).await?;
+            let listed = catalog::tables_listed_in_settings(&db, &self.settings).await?;
             let names: Vec<&String> = listed.iter().map(|table| &table.name).collect();
             let lock = "SELECT format(E'CALL holdfast_move.lock_all(%L, %L, 60);\\n', $1::text[], 'SHARE ROW EXCLUSIVE')";
             let mut tables: String = db.query_one(lock, &[&names]).await?.get(0);
@@ -26,7 +26,7 @@ impl Move {
             match self.id_column(&db).await {
                 Ok(id_at) => {
                     let id_check = IdColumnCheck::analyze_view(&db, &self.settings, id_at).await?;
-                    id_check.require_no_fault()?;
+                    id_check.require_consistent_id_columns()?;
                     for doubt in &id_check.warnings {
                         (self.notify)(&format!("warning: {doubt}"));
                     }
@@ -52,7 +52,7 @@ impl Move {
             false => Mapping::default(),
         };
         // The realm's rules do not choose the column, and the cluster may not exist yet.
-        let view = providers::View::new(&mapping, &columns.names, &v1::RealmConfig::default());
+        let view = providers::SqlViewLayout::new(&mapping, &columns.names, &v1::RealmConfig::default());
         let id_at = view.map_err(mapping_error)?.id_column();
         Ok(id_at.ok_or_else(|| Error::invalid("no column is mapped to account_id"))?)
     }

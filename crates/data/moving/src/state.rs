@@ -10,7 +10,7 @@ use crate::{RetryableResult, refusal};
 
 /// The error for a timeout while locking the source's tables to change the fence. `by` is appended
 /// to the message.
-pub(crate) fn fence_lock_timeout(by: &str) -> AttemptError {
+pub(crate) fn fence_lock_timeout_error(by: &str) -> AttemptError {
     AttemptError::Passing(format!("a long transaction on the tables holds up the fence{by}"))
 }
 
@@ -100,7 +100,7 @@ impl State {
     }
 
     /// The value of `Mirror.source` that marks a realm as the mirror of this move.
-    pub(crate) fn source_name(&self) -> String {
+    pub(crate) fn mirror_source_name(&self) -> String {
         format!("postgres-{}", self.move_id)
     }
 
@@ -115,7 +115,7 @@ impl State {
     ) -> RetryableResult<()> {
         match self.try_enter_phase(db, phase, seconds_max).await? {
             true => Ok(()),
-            false => Err(fence_lock_timeout("")),
+            false => Err(fence_lock_timeout_error("")),
         }
     }
 

@@ -6,8 +6,8 @@ use holdfast_client::v1;
 use holdfast_sinks::Error;
 use serde::Serialize;
 
-use crate::problems::{OpenProblems, Problem, ProblemColumns};
-use crate::session::{Session, is_running};
+use crate::problems::{OpenProblems, Problem, ProblemColumnsSql};
+use crate::session::{Session, is_run_command_connected};
 use crate::state::{Phase, State};
 use crate::{Move, RetryableResult, catalog, message_with_hint, realm, timeline, without_retry};
 
@@ -83,7 +83,7 @@ impl Move {
             obstacles.splice(..0, fence_fault.clone());
             let awaits_run = timeline::refuses_writes(&db).await?;
             obstacles.extend(awaits_run.then(|| timeline::WRITES_REFUSED_MESSAGE.to_owned()));
-            let is_accepted = ProblemColumns::detect(&db).await?.is_accepted_sql();
+            let is_accepted = ProblemColumnsSql::detect(&db).await?.is_accepted_sql();
             let sql = format!("SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
                        FROM holdfast_move.queue");
@@ -94,7 +94,7 @@ impl Move {
                 phase: state.phase,
                 awaits_run,
                 has_wrong_fence: fence_fault.is_some(),
-                running: is_running(&db).await?,
+                running: is_run_command_connected(&db).await?,
                 copied: state.copied,
                 users,
                 copy_complete: state.is_copied,
@@ -138,7 +138,7 @@ impl Session<'_> {
         // After the switch, a failover is harmless. A standby that lacks changes also has an older
         // feed cursor, so those changes are replicated again.
         let harmless =
-            matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE_FINGERPRINT);
+            matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE_FINGERPRINT_KEY);
         Ok(why_unverified(
             state.verified_with.as_deref(),
             &self.fingerprints().await?,
@@ -148,7 +148,7 @@ impl Session<'_> {
 
     /// What prevents the next step, apart from the problems of single users.
     pub(crate) async fn obstacles(&self, state: &State, realm: &v1::Realm) -> RetryableResult<Vec<String>> {
-        let mut all = catalog::unlisted_tables(self.db, &self.migration.settings).await?;
+        let mut all = catalog::unlisted_table_errors(self.db, &self.migration.settings).await?;
         all.extend(catalog::missing_triggers(self.db, &self.migration.settings).await?);
         let obstacle =
             match (state.phase, realm::is_switched(realm)) {

@@ -8,8 +8,8 @@ use holdfast_sinks::{AttemptError, Error};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
-use crate::session::{AdvisoryLock, require_run_connected};
-use crate::state::{Phase, State, fence_lock_timeout};
+use crate::session::{AdvisoryLock, require_run_command_connected};
+use crate::state::{Phase, State, fence_lock_timeout_error};
 use crate::status::POSITION_LOST_MESSAGE;
 use crate::{
     Move, POLL_INTERVAL, RetryableResult, catalog, merged, problems, realm, refusal, restrictions, timeline,
@@ -17,7 +17,7 @@ use crate::{
 };
 
 const REVERIFY_NOTICE: &str = "the verification is no longer valid, so all users are compared first";
-const NEWER_REALM_MESSAGE: &str = "the realm may have changes that the source lacks";
+const REALM_MAY_BE_NEWER_MESSAGE: &str = "the realm may have changes that the source lacks";
 const VERIFY_HINT: &str = "start `holdfast move run`, and verify";
 
 impl Move {
@@ -31,7 +31,7 @@ impl Move {
             // view.
             let session = self.session(&db).await?;
             self.require_same_target(&state).await?;
-            require_run_connected(&db).await?;
+            require_run_command_connected(&db).await?;
             let realm = self.get_mirror_realm(&state).await?;
             let phase = match state.phase {
                 Phase::Mirroring => {
@@ -40,9 +40,9 @@ impl Move {
                         return Err(refusal(obstacles.join("; "), "nothing was changed"));
                     }
                     Box::pin(session.dry_run_put_back()).await?;
-                    merged::withdraw_accepted_merge_problems(&db).await?;
+                    merged::withdraw_acceptance_of_merge_problems(&db).await?;
                     session
-                        .persistent_problems(&self.settings.accept)
+                        .problems_after_catch_up(&self.settings.accept)
                         .await?
                         .require_none()?;
                     Phase::Fenced
@@ -77,7 +77,7 @@ impl Move {
                     }
                     lasting => lasting,
                 })?;
-            require_run_connected(&db).await?;
+            require_run_command_connected(&db).await?;
             let is_switched = realm::is_switched(&self.get_mirror_realm(&state).await?);
             let pauses = state.phase != Phase::Mirroring;
             match state.phase {
@@ -90,9 +90,9 @@ impl Move {
                         (self.notify)(REVERIFY_NOTICE);
                         Box::pin(self.verify(false, &|_, _| ())).await?;
                     }
-                    merged::withdraw_accepted_merge_problems(&db).await?;
+                    merged::withdraw_acceptance_of_merge_problems(&db).await?;
                     session
-                        .persistent_problems(&self.settings.accept)
+                        .problems_after_catch_up(&self.settings.accept)
                         .await?
                         .require_none()?;
                     Box::pin(session.warn_of_replaced_bans()).await?;
@@ -122,7 +122,7 @@ impl Move {
             let realm = self.get_realm().await?;
             let is_switched = realm::is_mirror_of(&realm, &state) && realm::is_switched(&realm);
             if timeline::has_unhandled_failover(&db).await? {
-                Box::pin(self.require_not_finished(&state, &realm)).await?;
+                Box::pin(self.require_move_not_finished(&state, &realm)).await?;
                 if state.phase != Phase::Switched {
                     let why = "a standby was promoted, and may have missed a switch";
                     return Err(refusal(why, "start `holdfast move run` first"));
@@ -132,7 +132,7 @@ impl Move {
                 (Phase::Mirroring, true) if !is_switched => {
                     Box::pin(self.require_source_up_to_date(&db, &state)).await?;
                 }
-                (Phase::Forced, true) => return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT)),
+                (Phase::Forced, true) => return Err(refusal(REALM_MAY_BE_NEWER_MESSAGE, VERIFY_HINT)),
                 // An interrupted `finish` has already removed the realm's mirror setting.
                 (Phase::Switched, false) if realm.mirror.is_none() => {}
                 (Phase::Switched, false) if is_switched => {
@@ -169,11 +169,11 @@ impl Move {
 
     /// Fails if the realm may have a change that the source lacks, as after `back --force`.
     async fn require_source_up_to_date(&self, db: &Client, state: &State) -> RetryableResult<()> {
-        if state.target.is_some() && state.verified_with.is_none() && self.was_switched().await? {
-            return Err(refusal(NEWER_REALM_MESSAGE, VERIFY_HINT));
+        if state.target.is_some() && state.verified_with.is_none() && self.was_switch_ever_attempted().await? {
+            return Err(refusal(REALM_MAY_BE_NEWER_MESSAGE, VERIFY_HINT));
         }
         if state.target.is_some() {
-            Box::pin(self.unchecked_session(db).await?.report_rows_of_purged_accounts()).await?;
+            Box::pin(self.session_without_id_check(db).await?.report_rows_of_purged_accounts()).await?;
         }
         problems::OpenProblems::read_where_account_may_be_newer(db)
             .await?
@@ -189,7 +189,7 @@ impl Move {
         let (worker, observer) = (self.session(db).await?, self.session(&other).await?);
         // Check for a rewound cluster now, because the observer may finish before the worker
         // reaches its own check.
-        worker.require_no_rewind(state).await?;
+        worker.require_cluster_not_rewound(state).await?;
         // The source's rows are being retired, so accept a ban that lasts longer in a row than in
         // its account.
         let accept = [
@@ -203,7 +203,7 @@ impl Move {
                 ended?;
                 return Err(AttemptError::Passing("the move has changed meanwhile".to_owned()));
             }
-            open = observer.persistent_problems(&accept) => open?,
+            open = observer.problems_after_catch_up(&accept) => open?,
         };
         db.batch_execute("ROLLBACK").await?;
         if State::read(db).await?.cursor.is_none() {
@@ -250,7 +250,7 @@ impl Move {
                         && State::read(db).await?.epoch == state.epoch => {}
                 Ok(false) => {
                     let writer = catalog::describe_oldest_writer(db, &self.settings).await?;
-                    return Err(fence_lock_timeout(&format!(" ({writer})")));
+                    return Err(fence_lock_timeout_error(&format!(" ({writer})")));
                 }
                 Err(trouble) => return Err(trouble),
             }

@@ -11,7 +11,7 @@ use crate::{RetryableResult, message_with_hint, refusal};
 pub(crate) const WRITES_REFUSED_MESSAGE: &str =
     "after a failover, the source refuses writes until `holdfast move run` reaches both sides";
 
-const IS_NEW_SQL: &str = "admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8)";
+const IS_NEW_TIMELINE_SQL: &str = "admitted <> left(pg_walfile_name(pg_current_wal_lsn()), 8)";
 
 /// Fails if the functions for the WAL position are unavailable. The triggers would fail each write.
 pub(crate) async fn require_wal_functions(db: &Client) -> RetryableResult<()> {
@@ -36,14 +36,14 @@ pub(crate) async fn allow_writes(db: &Client) -> RetryableResult<()> {
 
 /// Whether a standby has been promoted since the realm was last closed.
 pub(crate) async fn has_unhandled_failover(db: &Client) -> RetryableResult<bool> {
-    let sql = format!("SELECT {IS_NEW_SQL} FROM holdfast_move.timeline");
+    let sql = format!("SELECT {IS_NEW_TIMELINE_SQL} FROM holdfast_move.timeline");
     Ok(db.query_one(&sql, &[]).await?.get(0))
 }
 
 /// Whether the source rejects writes because of a failover, although the phase would allow them.
 pub(crate) async fn refuses_writes(db: &Client) -> RetryableResult<bool> {
     let sql = format!(
-        "SELECT {IS_NEW_SQL} AND phase IN ('mirroring', 'forced') FROM holdfast_move.timeline, holdfast_move.state"
+        "SELECT {IS_NEW_TIMELINE_SQL} AND phase IN ('mirroring', 'forced') FROM holdfast_move.timeline, holdfast_move.state"
     );
     Ok(db.query_one(&sql, &[]).await?.get(0))
 }

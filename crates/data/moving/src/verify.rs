@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::problems::{self, OpenProblems, Problem};
 use crate::released::SetupVersion;
 use crate::run::cursor_has_reached;
-use crate::session::{Session, require_run_connected};
+use crate::session::{Session, require_run_command_connected};
 use crate::state::{Phase, State};
 use crate::{Move, POLL_INTERVAL, Progress, RetryableResult, queue, refusal, status, without_retry};
 
@@ -64,9 +64,9 @@ impl Move {
             );
             let ((users, differing), rowless) = futures::try_join!(Box::pin(rows), Box::pin(accounts))?;
             if let Some(epoch) = listing_epoch {
-                Box::pin(session.protect_hidden_rows(epoch)).await?;
+                Box::pin(session.protect_rows_hidden_by_view(epoch)).await?;
             }
-            let open = session.persistent_problems(&self.settings.accept).await?;
+            let open = session.problems_after_catch_up(&self.settings.accept).await?;
             let after = self.session(&db).await?.fingerprints().await?;
             let sql =
                 "UPDATE holdfast_move.state SET verified_with = $2, verify_time = now(), note = NULL WHERE epoch = $1";
@@ -91,13 +91,13 @@ impl Move {
 }
 
 /// The state of a polling loop that waits for `run` to replicate changes.
-struct ReplicationWait<'s> {
+struct ReplicationWaiter<'s> {
     session: &'s Session<'s>,
     began: Instant,
     shown: Option<String>,
 }
 
-impl ReplicationWait<'_> {
+impl ReplicationWaiter<'_> {
     /// Sleeps for one polling interval, and fails if `run` has exited. After five seconds, it
     /// prints the last error of `run`.
     async fn pause(&mut self) -> RetryableResult<()> {
@@ -110,7 +110,7 @@ impl ReplicationWait<'_> {
             self.shown = Some(note);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        require_run_connected(db).await
+        require_run_command_connected(db).await
     }
 }
 
@@ -120,7 +120,7 @@ impl Session<'_> {
         let users = self.view.estimate_users(self.db).await?;
         loop {
             let state = State::read(self.db).await?;
-            require_run_connected(self.db).await?;
+            require_run_command_connected(self.db).await?;
             if state.phase == Phase::Switched || state.phase == Phase::Mirroring && state.is_copied {
                 return Ok(state);
             }
@@ -146,7 +146,7 @@ impl Session<'_> {
 
     /// Waits until `run` has replicated all changes made so far, in either direction.
     pub(crate) async fn await_replication(&self) -> RetryableResult<()> {
-        let mut waiting = ReplicationWait {
+        let mut waiting = ReplicationWaiter {
             session: self,
             began: Instant::now(),
             shown: None,
@@ -182,7 +182,7 @@ impl Session<'_> {
     }
 
     /// The open problems that remain after replication has caught up.
-    pub(crate) async fn persistent_problems(&self, accept: &[String]) -> RetryableResult<OpenProblems> {
+    pub(crate) async fn problems_after_catch_up(&self, accept: &[String]) -> RetryableResult<OpenProblems> {
         Box::pin(self.report_rows_of_purged_accounts()).await?;
         Box::pin(OpenProblems::read_after_catch_up(self.db, accept, async || {
             self.await_replication().await
@@ -199,11 +199,11 @@ impl Session<'_> {
         progress: Progress<'_>,
     ) -> RetryableResult<(u64, u64)> {
         let Session { db, view, .. } = self;
-        self.require_plain_id_column().await?;
+        self.require_no_null_or_computed_ids().await?;
         let estimate = view.estimate_users(db).await?;
         let (mut users, mut doubted) = (0, 0);
         let queue_db = self.migration.connect().await?;
-        let mut pages = self.compared_pages();
+        let mut pages = self.pages_with_comparison_results();
         while let Some((page, results)) = pages.try_next().await? {
             let found = problems::from_results(&page, &results);
             let ids: Vec<String> = found.into_iter().map(|problem| problem.user_id).collect();
@@ -254,13 +254,13 @@ impl Session<'_> {
         let ids = page
             .accounts
             .iter()
-            .map(|one| (view.source_id(&one.account_id), one.state()));
+            .map(|one| (view.id_in_source_format(&one.account_id), one.state()));
         let next = Some(page.next_page_token).filter(|token| !token.is_empty());
         Ok((ids.collect(), next))
     }
 
     /// Refuses a view whose IDs are NULL or computed, because the triggers could not queue them.
-    pub(crate) async fn require_plain_id_column(&self) -> RetryableResult<()> {
+    pub(crate) async fn require_no_null_or_computed_ids(&self) -> RetryableResult<()> {
         let (view, id) = (&self.view.name, &self.view.id);
         let nameless = format!("SELECT EXISTS (SELECT FROM {view} WHERE {id} IS NULL)");
         if self.db.query_one(&nameless, &[]).await?.get(0) {

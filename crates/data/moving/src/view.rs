@@ -85,7 +85,7 @@ pub(crate) struct Page {
 
 /// Converts rows to users.
 pub(crate) struct RowConverter {
-    columns: providers::View,
+    columns: providers::SqlViewLayout,
     id_at: usize,
 }
 
@@ -188,7 +188,7 @@ impl View {
         settings: &Settings,
         rules: &v1::RealmConfig,
     ) -> RetryableResult<Self> {
-        let converter = providers::View::new(&mapping, &columns.names, rules).map_err(mapping_error)?;
+        let converter = providers::SqlViewLayout::new(&mapping, &columns.names, rules).map_err(mapping_error)?;
         let id_at = converter
             .id_column()
             .ok_or_else(|| Error::invalid("no column is mapped to account_id"))?;
@@ -228,12 +228,12 @@ impl View {
     }
 
     /// The earliest time for the next page, if a page is read now. It enforces the rate limit.
-    pub(crate) fn next_page_time(&self) -> Instant {
+    pub(crate) fn earliest_next_page_time(&self) -> Instant {
         Instant::now() + Duration::from_secs_f64(f64::from(self.page) / self.users_per_second_max)
     }
 
     pub(crate) async fn read_page(&self, db: &Client, after: Option<&str>) -> RetryableResult<Page> {
-        let (rows, last) = self.page_rows(db, after).await?;
+        let (rows, last) = self.read_page_rows(db, after).await?;
         Ok(Page {
             last,
             users: self.convert_rows(rows).await?,
@@ -241,7 +241,7 @@ impl View {
     }
 
     /// The rows of a page, and the last ID if the page is full ([`Page::last`]).
-    pub(crate) async fn page_rows(
+    pub(crate) async fn read_page_rows(
         &self,
         db: &Client,
         after: Option<&str>,
@@ -293,14 +293,14 @@ impl View {
         )
     }
 
-    /// [`page_rows`](Self::page_rows), with the rate limit of the settings.
-    pub(crate) async fn throttled_page_rows(
+    /// [`read_page_rows`](Self::read_page_rows), with the rate limit of the settings.
+    pub(crate) async fn read_page_rows_throttled(
         &self,
         db: &Client,
         after: Option<&str>,
     ) -> RetryableResult<(Rows, Option<String>)> {
-        let pace = tokio::time::sleep_until(self.next_page_time());
-        futures::join!(self.page_rows(db, after), pace).0
+        let pace = tokio::time::sleep_until(self.earliest_next_page_time());
+        futures::join!(self.read_page_rows(db, after), pace).0
     }
 
     /// Reads the current rows of these users. A user whose ID does not fit the column's type counts
@@ -330,7 +330,7 @@ impl View {
     }
 
     /// An account's ID in the source's text format, in which UUIDs are lowercase.
-    pub(crate) fn source_id(&self, id: &str) -> String {
+    pub(crate) fn id_in_source_format(&self, id: &str) -> String {
         match self.id_type == Type::UUID && self.fits_id_type(id) {
             true => id.to_lowercase(),
             false => id.to_owned(),

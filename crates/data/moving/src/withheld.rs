@@ -10,8 +10,8 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted,
 use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 
-use crate::problems::{self, DIFFERS, NO_RETRY, Problem, ProblemCause, ProblemColumns, UNREADABLE};
-use crate::protected::{self, Protection, ProtectionReason, ProtectionsByUser};
+use crate::problems::{self, KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql, KIND_UNREADABLE};
+use crate::protected::{self, RowProtection, ProtectionReason, ProtectionsByUser};
 use crate::released::SetupVersion;
 use crate::session::Session;
 use crate::view::{User, Users};
@@ -19,12 +19,12 @@ use crate::{RetryableResult, restrictions};
 
 /// The restriction code for an account whose source row may have a ban that was never copied. An
 /// operator can lift the restriction.
-pub(crate) const SOURCE_UNREADABLE: &str = "source_unreadable";
+pub(crate) const SOURCE_UNREADABLE_CODE: &str = "source_unreadable";
 
 /// The restriction code that a mirror import gives an account whose user the source has deleted.
-pub(crate) const SOURCE_DELETED: &str = "source_deleted";
+pub(crate) const SOURCE_DELETED_CODE: &str = "source_deleted";
 
-const NEVER_COPIED: &str = "the account never got this row";
+const NEVER_COPIED_DETAIL: &str = "the account never got this row";
 
 /// Stores a migration problem for each user whose change was `withheld` from the source. Also
 /// reopens the problems of `changed` users whose rows have become unreadable, because no comparison
@@ -38,13 +38,13 @@ pub(crate) async fn reopen_problems(
         "WITH spoiled AS (UPDATE holdfast_move.problems SET accepted = false
                           WHERE user_id = ANY ($1) AND user_id <> ALL ($2) AND {})
          INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
-         SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NO_RETRY}
-         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NO_RETRY}",
-        ProblemColumns::detect(db)
+         SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NEVER_RETRY_TIME_SQL}
+         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NEVER_RETRY_TIME_SQL}",
+        ProblemColumnsSql::detect(db)
             .await?
             .has_cause_sql(ProblemCause::BecameUnreadable)
     );
-    db.execute(&sql, &[&changed, &withheld, &UNREADABLE, &NEVER_COPIED])
+    db.execute(&sql, &[&changed, &withheld, &KIND_UNREADABLE, &NEVER_COPIED_DETAIL])
         .await?;
     Ok(())
 }
@@ -64,23 +64,23 @@ pub(crate) fn is_lockout_or_expiry(change: &v1::AccountChange) -> bool {
 }
 
 /// Whether `move settle` has reconciled the row at `revision`, and the account has since lost the
-/// restriction [`SOURCE_UNREADABLE`].
+/// restriction [`SOURCE_UNREADABLE_CODE`].
 fn is_settled(account: &v1::Account, revision: Option<u64>) -> bool {
     revision.is_some_and(|revision| account.revision > revision)
-        && !has_restriction(account, SOURCE_UNREADABLE)
+        && !has_restriction(account, SOURCE_UNREADABLE_CODE)
 }
 
 impl Session<'_> {
     /// The users with a change that is not an automatic lockout or expiry. Only those changes can
     /// [reopen a problem](reopen_problems).
-    pub(crate) fn users_with_deliberate_changes(&self, changes: &[v1::AccountChange]) -> Vec<String> {
+    pub(crate) fn users_with_non_automatic_changes(&self, changes: &[v1::AccountChange]) -> Vec<String> {
         let deliberate = changes.iter().filter(|change| !is_lockout_or_expiry(change));
         deliberate.map(|change| self.source_user_id(change)).collect()
     }
 
     /// Corrects the kinds of the problems `found`. A comparison alone cannot tell a row that was
     /// never copied from one that has changed since.
-    pub(crate) async fn reclassify_problems(
+    pub(crate) async fn correct_problem_kinds(
         &self,
         users: &Users,
         found: &mut [Problem],
@@ -103,14 +103,14 @@ impl Session<'_> {
         for problem in found {
             let (id, detail) = (&problem.user_id, &problem.detail);
             *problem = match unread.contains(id) {
-                true if problem.kind == DIFFERS => {
-                    Problem::new(id, UNREADABLE, format!("{NEVER_COPIED} (differs: {detail})"))
+                true if problem.kind == KIND_DIFFERS => {
+                    Problem::new(id, KIND_UNREADABLE, format!("{NEVER_COPIED_DETAIL} (differs: {detail})"))
                 }
                 false if problem.is_uncopied() && is_switched => Problem {
                     cause: Some(ProblemCause::BecameUnreadable),
                     ..Problem::new(
                         id,
-                        DIFFERS,
+                        KIND_DIFFERS,
                         format!("the row no longer makes an account: {detail}"),
                     )
                 },
@@ -153,12 +153,12 @@ impl Session<'_> {
             };
             let survivors = Box::pin(self.merge_chain(account.merged_into.clone())).await?;
             let account = survivors.accounts.last().unwrap_or(account);
-            if !lives(account) || has_restriction(account, SOURCE_UNREADABLE) {
+            if !lives(account) || has_restriction(account, SOURCE_UNREADABLE_CODE) {
                 continue;
             }
             let request = v1::AddRestrictionRequest {
                 name: account.name.clone(),
-                code: SOURCE_UNREADABLE.into(),
+                code: SOURCE_UNREADABLE_CODE.into(),
                 ..Default::default()
             };
             match Box::pin(
@@ -192,7 +192,7 @@ impl Session<'_> {
         }
         if self.setup != SetupVersion::Current {
             let guessed = Box::pin(self.infer_protected_users(changes)).await?;
-            let listed = Protection {
+            let listed = RowProtection {
                 reason: ProtectionReason::Uncopied,
                 settled: None,
             };
@@ -230,7 +230,7 @@ impl Session<'_> {
     }
 
     /// Removes the changes that must not reach their rows, and returns them.
-    pub(crate) fn withhold_changes(
+    pub(crate) fn withhold_changes_to_protected_rows(
         &self,
         changes: &mut Vec<v1::AccountChange>,
         protected: &ProtectionsByUser,
@@ -243,7 +243,7 @@ impl Session<'_> {
                 Some(one) => !is_settled(account, one.settled),
                 // The survivor of a merge inherits this restriction, but is not yet in the list of
                 // protected rows.
-                None => has_restriction(account, SOURCE_UNREADABLE),
+                None => has_restriction(account, SOURCE_UNREADABLE_CODE),
             }
         });
         withheld.collect()

@@ -133,7 +133,7 @@ impl AttributeForm {
         if serde_json::from_str::<de::IgnoredAny>(text).is_err() {
             return Ok(AttributeForm::String(text.to_owned()));
         }
-        numbers::check_attribute(text)?;
+        numbers::check_attribute_precision(text)?;
         serde_json::from_str(text).map_err(|error| {
             let why = error.to_string();
             why.split(" at line ").next().unwrap_or(&why).to_owned()

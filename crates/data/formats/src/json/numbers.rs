@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 /// Number of digits that every float can hold.
-const EXACT_DIGITS_MAX: usize = 15;
+const FLOAT_EXACT_DIGITS_MAX: usize = 15;
 /// Maximum number of significant digits of a float.
 const FLOAT_DIGITS_MAX: usize = 767;
 
@@ -31,14 +31,14 @@ pub(super) fn check_account_numbers(text: &str) -> Result<(), String> {
         .ok()
         .and_then(|account| account.attributes);
     for (name, value) in attributes.unwrap_or_default() {
-        check_attribute(value.get()).map_err(|why| format!("attributes.{name}: {why}"))?;
+        check_attribute_precision(value.get()).map_err(|why| format!("attributes.{name}: {why}"))?;
     }
     Ok(())
 }
 
 /// Checks that the number in one attribute keeps all its digits. The attribute may be a bare value
 /// or a typed object.
-pub(super) fn check_attribute(text: &str) -> Result<(), String> {
+pub(super) fn check_attribute_precision(text: &str) -> Result<(), String> {
     match text.trim_start().as_bytes() {
         [b'-' | b'0'..=b'9', ..] => check_precision(text.trim(), false),
         [b'{', ..] => {
@@ -115,7 +115,7 @@ fn has_long_number(text: &str) -> bool {
             b'-' if matches!(before, b'e' | b'E') => return true,
             _ => digits = 0,
         }
-        if digits > EXACT_DIGITS_MAX {
+        if digits > FLOAT_EXACT_DIGITS_MAX {
             return true;
         }
         before = byte;
@@ -182,7 +182,7 @@ mod tests {
             "-0.0",
             "0e-999",
         ] {
-            assert_eq!(check_attribute(fine), Ok(()), "{fine}");
+            assert_eq!(check_attribute_precision(fine), Ok(()), "{fine}");
         }
         for refused in [
             "9223372036854775808",
@@ -192,7 +192,7 @@ mod tests {
             "1e400",
             "1e-400",
         ] {
-            assert!(check_attribute(refused).is_err(), "{refused}");
+            assert!(check_attribute_precision(refused).is_err(), "{refused}");
         }
     }
 
@@ -200,15 +200,15 @@ mod tests {
     fn a_float_may_have_the_form_that_javascript_writes() {
         for fine in ["3", "100000000000000000000", "123456789012345680000"] {
             assert_eq!(
-                check_attribute(&format!(r#"{{"double":{fine}}}"#)),
+                check_attribute_precision(&format!(r#"{{"double":{fine}}}"#)),
                 Ok(()),
                 "{fine}"
             );
         }
         for refused in ["9007199254740993", "12345678901234567890123"] {
-            assert!(check_attribute(&format!(r#"{{"double":{refused}}}"#)).is_err());
+            assert!(check_attribute_precision(&format!(r#"{{"double":{refused}}}"#)).is_err());
         }
-        assert!(check_attribute(r#"{"int64":12345678901234567890123}"#).is_err());
+        assert!(check_attribute_precision(r#"{"int64":12345678901234567890123}"#).is_err());
     }
 
     #[test]

@@ -104,11 +104,11 @@ fn describe_parse_error(error: &serde_path_to_error::Error<serde_json::Error>, h
     let is_secret = path.starts_with("credentials") || path.starts_with("consent_keys");
     match expectation {
         Some((_, expected)) if hides_values || is_secret => {
-            format!("field `{path}`: expected {}", describe_expected(expected))
+            format!("field `{path}`: expected {}", describe_expected_type(expected))
         }
         Some((found, expected)) => format!(
             "field `{path}`: expected {}, found {}",
-            describe_expected(expected),
+            describe_expected_type(expected),
             describe_actual_value(found)
         ),
         None => field_error(&format!("{path}: {message}")),
@@ -144,7 +144,7 @@ fn join_path(path: &str, name: &str) -> String {
     }
 }
 
-fn describe_expected(expected: &str) -> &str {
+fn describe_expected_type(expected: &str) -> &str {
     match expected {
         "a sequence" => "an array",
         "a map" => "an object",

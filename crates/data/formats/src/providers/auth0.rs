@@ -52,7 +52,7 @@ const DEFAULT_HASH_SETTINGS: [(&str, &str); 6] = [
 ];
 
 pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<(), String> {
-    fields.strip_apostrophes();
+    fields.strip_spreadsheet_apostrophes();
     draft.take_mapped_fields(&mut fields)?;
     let id = user_id(&mut fields)?;
     if let Some(id) = &id {

@@ -15,15 +15,15 @@ use holdfast_accounts::limits::{DISPLAY_NAME_BYTES_MAX, DISPLAY_NAME_CHARACTERS_
 use serde_json::Value;
 use unicode_segmentation::UnicodeSegmentation;
 
-use self::credentials::SecondFactors;
+use self::credentials::SecondFactorEvidence;
 use super::fields::{self, Fields};
-use super::left_out::ExtraData;
+use super::left_out::ExtraRecordData;
 use super::login_block::LoginBlock;
 use super::mapping::Mapping;
-use super::meaning::Meaning;
+use super::meaning::FieldMeaning;
 use super::names;
 use super::password::HashParts;
-use super::suspect::{AmbiguousField, Suspicion};
+use super::suspect::{AmbiguousField, SuspectedContent};
 use crate::json::{self, AccountJson, AttributeForm, IdentifierJson};
 use crate::table::Column;
 
@@ -36,16 +36,16 @@ const INVALID_TIME_REMARK: &str = "it is no time with a zone, and became an attr
 pub(super) struct AccountDraft {
     mapping: Arc<Mapping>,
     pub(super) account: AccountJson,
-    pub(super) rest: ExtraData,
+    pub(super) rest: ExtraRecordData,
     /// The first identifier that became an attribute because it is not valid.
     demoted: Option<IdentifierJson>,
     /// A password's hash and settings, collected from separate fields, and the hash field's name.
     password: (HashParts, String),
-    factors: SecondFactors,
+    factors: SecondFactorEvidence,
     /// Suspicious fields of unknown meaning. Each is reported as ambiguous, unless a known field
     /// already supplies what it is suspected to hold: the password, a second factor or a
     /// restriction.
-    suspects: Vec<(String, Suspicion)>,
+    suspects: Vec<(String, SuspectedContent)>,
     /// The fields that restrict the account.
     restriction_fields: Vec<restrictions::RestrictionField>,
     /// The name of a field that shows that the user logs in at an external identity provider.
@@ -73,23 +73,23 @@ impl AccountDraft {
     }
 
     /// Adds the value of a field with a known meaning.
-    pub(super) fn add_value(&mut self, meaning: &Meaning, name: &str, value: Value) -> Result<(), String> {
+    pub(super) fn add_value_with_meaning(&mut self, meaning: &FieldMeaning, name: &str, value: Value) -> Result<(), String> {
         let text = fields::value_text(&value);
         match meaning {
-            Meaning::LoginBlock(bar) => self.add_login_block(bar, name, text.trim())?,
+            FieldMeaning::LoginBlock(bar) => self.add_login_block(bar, name, text.trim())?,
             _ if text.is_empty() => {}
-            Meaning::Field(Column::Attribute(attribute, of_type))
+            FieldMeaning::Field(Column::Attribute(attribute, of_type))
                 if self.mapping.is_confirmed && of_type == "string" =>
             {
                 let value = self.extract_mapped_fields(name, value)?;
                 self.add_attribute(attribute, value);
             }
-            Meaning::Field(Column::Identifier("external", issuer)) => {
+            FieldMeaning::Field(Column::Identifier("external", issuer)) => {
                 self.add_table_external_id(issuer, &text)
             }
-            Meaning::Field(Column::Identifier(kind, _)) => self.add_table_identifier(kind, &text, false),
-            Meaning::Field(Column::Verified(_) | Column::Identifiers(_) | Column::RestrictionEnds)
-            | Meaning::VerifiedList(_) => {
+            FieldMeaning::Field(Column::Identifier(kind, _)) => self.add_table_identifier(kind, &text, false),
+            FieldMeaning::Field(Column::Verified(_) | Column::Identifiers(_) | Column::RestrictionEnds)
+            | FieldMeaning::VerifiedList(_) => {
                 return Err(format!(
                     "{} must be a column of its own, not a field inside one",
                     meaning.name()
@@ -97,7 +97,7 @@ impl AccountDraft {
             }
             // The usual error message would contain the value, which a live migration must not
             // store or log.
-            Meaning::Field(column @ Column::Attribute(_, of_type)) if self.mapping.is_view => {
+            FieldMeaning::Field(column @ Column::Attribute(_, of_type)) if self.mapping.is_view => {
                 let form = if of_type == "string_list" {
                     "JSON array of texts"
                 } else {
@@ -107,25 +107,25 @@ impl AccountDraft {
                     .set(&mut self.account, text)
                     .map_err(|_| format!("is no valid {form}"))?;
             }
-            Meaning::Field(column) => column.set(&mut self.account, text)?,
-            Meaning::Unknown(attribute) => self.add_unknown_field(name, attribute, value)?,
-            Meaning::Ignore => {
+            FieldMeaning::Field(column) => column.set(&mut self.account, text)?,
+            FieldMeaning::Unknown(attribute) => self.add_unknown_field(name, attribute, value)?,
+            FieldMeaning::Ignore => {
                 let value = self.extract_mapped_fields(name, value)?;
                 self.rest.ignore(name, &value);
             }
-            Meaning::LastLogin => match fields::parse_time(&value) {
+            FieldMeaning::LastLogin => match fields::parse_time(&value) {
                 Some(time) => self.account.set_last_login(json::time(&time)?),
                 None => self.demote_to_attribute("last_login_at", &text, INVALID_TIME_REMARK),
             },
-            Meaning::Identifiers => self.add_identifier_list(&text)?,
-            Meaning::Credentials => self.add_credential_list(name, &text)?,
-            Meaning::Consents => self.account.consents.append(&mut json::parse_list(&text)?),
-            Meaning::Password(setting) => self.add_password_part(name, setting, text),
-            Meaning::Totp(part) => self.add_totp_part(name, part, text),
-            Meaning::RecoveryCodes => self.add_recovery_codes(name, &text),
-            Meaning::SecondFactor => self.add_factor_flag(name, &text),
-            Meaning::FactorStatus if self.add_factor_status(&text) => {}
-            Meaning::FactorStatus => self.add_login_block(&LoginBlock::Status, name, &text)?,
+            FieldMeaning::Identifiers => self.add_identifier_list(&text)?,
+            FieldMeaning::Credentials => self.add_credential_list(name, &text)?,
+            FieldMeaning::Consents => self.account.consents.append(&mut json::parse_list(&text)?),
+            FieldMeaning::Password(setting) => self.add_password_part(name, setting, text),
+            FieldMeaning::Totp(part) => self.add_totp_part(name, part, text),
+            FieldMeaning::RecoveryCodes => self.add_recovery_codes(name, &text),
+            FieldMeaning::SecondFactor => self.add_factor_flag(name, &text),
+            FieldMeaning::FactorStatus if self.try_add_second_factor_status(&text) => {}
+            FieldMeaning::FactorStatus => self.add_login_block(&LoginBlock::Status, name, &text)?,
         }
         Ok(())
     }
@@ -198,7 +198,7 @@ impl AccountDraft {
     }
 
     /// Returns the account, and the record's other data, such as credentials.
-    pub(super) fn finish(mut self) -> (AccountJson, ExtraData) {
+    pub(super) fn finish(mut self) -> (AccountJson, ExtraRecordData) {
         self.restore_sole_demoted_identifier();
         derive_display_name(&mut self.account);
         self.sanitize_display_name();
@@ -224,7 +224,7 @@ impl AccountDraft {
         self.finish_restrictions();
         for (field, suspicion) in &self.suspects {
             let is_settled =
-                settled.contains(suspicion) || (is_barred && *suspicion == Suspicion::LoginBlock);
+                settled.contains(suspicion) || (is_barred && *suspicion == SuspectedContent::LoginBlock);
             if !is_settled {
                 self.rest
                     .ambiguous_fields

@@ -103,7 +103,7 @@ impl Fields {
 
     /// Removes the apostrophe that Auth0 writes before every text of a CSV file, so that no
     /// spreadsheet evaluates it as a formula.
-    pub(super) fn strip_apostrophes(&mut self) {
+    pub(super) fn strip_spreadsheet_apostrophes(&mut self) {
         let is_marked = |name: &str| {
             let text = self.0.get(name).and_then(|(_, value)| value.as_str());
             text.is_some_and(|text| text.starts_with('\''))
@@ -190,8 +190,8 @@ fn parse_epoch_time(number: f64) -> Option<String> {
     /// spreadsheet's date: 45352 means 2024-03-01.
     const EPOCH_SECONDS_MIN: f64 = 1e8;
     /// Windows counts tenths of microseconds since 1601. These are the years 1981 to 2234.
-    const WINDOWS_FILETIMES: std::ops::Range<f64> = 1.2e17..2e17;
-    if WINDOWS_FILETIMES.contains(&number) {
+    const PLAUSIBLE_WINDOWS_FILETIMES: std::ops::Range<f64> = 1.2e17..2e17;
+    if PLAUSIBLE_WINDOWS_FILETIMES.contains(&number) {
         return parse_epoch_time(number / 1e7 - 11_644_473_600.0);
     }
     if number.abs() < EPOCH_SECONDS_MIN {

@@ -27,12 +27,12 @@ const COLUMNS: [(usize, &str); 12] = [
     (24, "lastSignedInAt"),
     (25, "phoneNumber"),
     (26, "disabled"),
-    (CLAIMS_COLUMN, "customAttributes"),
+    (CUSTOM_CLAIMS_COLUMN, "customAttributes"),
 ];
 /// The position of the column with the custom claims.
-pub(crate) const CLAIMS_COLUMN: usize = 27;
+pub(crate) const CUSTOM_CLAIMS_COLUMN: usize = 27;
 /// The external identity providers, each with the position of the first of its four columns.
-const PROVIDERS: [(&str, usize); 10] = [
+const FIRST_COLUMN_BY_PROVIDER: [(&str, usize); 10] = [
     ("google.com", 7),
     ("facebook.com", 11),
     ("twitter.com", 15),
@@ -48,11 +48,11 @@ const PROVIDER_COLUMNS: [&str; 4] = ["rawId", "email", "displayName", "photoUrl"
 /// The number of CSV columns if those of all identity providers are present.
 const COLUMN_COUNT: usize = 52;
 /// The length of a hash of Firebase's own scrypt, in bytes.
-const HASH_BYTES: usize = 64;
+const SCRYPT_HASH_BYTES: usize = 64;
 
 /// The names of the columns, if these cells are a row of a CSV file.
 pub(crate) fn detect_columns(cells: &[String]) -> Option<Vec<String>> {
-    let is_row = cells.len() > CLAIMS_COLUMN
+    let is_row = cells.len() > CUSTOM_CLAIMS_COLUMN
         && !cells[0].is_empty()
         && matches!(cells[2].to_lowercase().as_str(), "true" | "false");
     if !is_row {
@@ -62,7 +62,7 @@ pub(crate) fn detect_columns(cells: &[String]) -> Option<Vec<String>> {
     for (at, name) in COLUMNS {
         name.clone_into(&mut names[at]);
     }
-    for (provider, first) in PROVIDERS {
+    for (provider, first) in FIRST_COLUMN_BY_PROVIDER {
         for (at, name) in PROVIDER_COLUMNS.into_iter().enumerate() {
             names[first + at] = format!("{provider}/{name}");
         }
@@ -75,7 +75,7 @@ pub(crate) fn detect_columns(cells: &[String]) -> Option<Vec<String>> {
 pub(crate) fn check_row(cells: &[String]) -> Result<(), String> {
     let advice = "a value may contain a comma or a line end; put it in quotation marks, or export JSON";
     // Each provider has four columns, and an empty cell may follow the last one.
-    let further = cells.len().checked_sub(CLAIMS_COLUMN + 1);
+    let further = cells.len().checked_sub(CUSTOM_CLAIMS_COLUMN + 1);
     if further.is_none_or(|further| further % PROVIDER_COLUMNS.len() > 1) || cells.len() > COLUMN_COUNT + 1 {
         return Err(format!(
             "the row has {} cells instead of 28 or 29: {advice}",
@@ -124,7 +124,7 @@ pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<
         // Firebase accepts a number only after an SMS code was entered, so it is verified.
         draft.add_phone(&restore_plus_prefix(phone), true, true);
     }
-    for mut provider in take_providers(&mut fields)? {
+    for mut provider in take_identity_providers(&mut fields)? {
         let name = provider.take_text("providerId")?.unwrap_or_default();
         let subject = provider.take_text_with_alias(["rawId", "uid"])?;
         // `password` and `phone` are Firebase's built-in login methods, not external identities.
@@ -152,12 +152,12 @@ pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<
     }
     for name in ["customAttributes", "customClaims"] {
         if let Some(claims) = fields.take(name) {
-            draft.add_field("custom_claims", parse_claims(claims))?;
+            draft.add_field("custom_claims", parse_custom_claims(claims))?;
         }
     }
     let salt = fields.take_text_with_alias(["salt", "passwordSalt"])?;
     if let Some(hash) = fields.take_text("passwordHash")? {
-        take_password(draft, hash, salt);
+        add_firebase_password_hash(draft, hash, salt);
     }
     if fields.take("mfaInfo").is_some() {
         draft.mark_has_second_factor("mfaInfo");
@@ -171,7 +171,7 @@ pub(super) fn read_user(draft: &mut AccountDraft, mut fields: Fields) -> Result<
 }
 
 /// Adds a hash of Firebase's own scrypt, or one that was imported into Firebase.
-fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
+fn add_firebase_password_hash(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
     const HASH_FIELD: &str = "passwordHash";
     let hash = password::decode_hash_exported_as_bytes(hash);
     let bytes = binary::base64(&hash).unwrap_or_default();
@@ -181,7 +181,7 @@ fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
             "was withheld; export with the permission firebaseauth.configs.getHashConfig",
         );
     }
-    if bytes.len() == HASH_BYTES {
+    if bytes.len() == SCRYPT_HASH_BYTES {
         return match salt.and_then(|salt| binary::base64(&salt)) {
             Some(salt) => draft.add_password_hash(
                 HASH_FIELD,
@@ -199,10 +199,10 @@ fn take_password(draft: &mut AccountDraft, hash: String, salt: Option<String>) {
 }
 
 /// Collects the identities at external providers: a list in JSON, or columns in CSV.
-fn take_providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
+fn take_identity_providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
     let mut providers = fields.take_objects("providerUserInfo")?;
     providers.extend(fields.take_objects("providerData")?);
-    for (provider, _) in PROVIDERS {
+    for (provider, _) in FIRST_COLUMN_BY_PROVIDER {
         let mut info = Map::new();
         for name in PROVIDER_COLUMNS {
             if let Some(value) = fields.take(&format!("{provider}/{name}")) {
@@ -218,7 +218,7 @@ fn take_providers(fields: &mut Fields) -> Result<Vec<Fields>, String> {
 }
 
 /// Parses the custom claims, which Firebase stores as a string that contains JSON.
-fn parse_claims(claims: Value) -> Value {
+fn parse_custom_claims(claims: Value) -> Value {
     let object = claims.as_str().and_then(|text| json::parse_object(text).ok());
     object.map_or(claims, Value::Object)
 }

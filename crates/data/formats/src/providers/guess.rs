@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::meaning::Meaning;
+use super::meaning::FieldMeaning;
 use super::names::{self, normalize};
 use crate::table::Column;
 
@@ -13,13 +13,13 @@ const LOGIN_BLOCK_NAME_PREFIX: &str = "(?:is|has|user|account|login|signin|acces
 /// A regex for the suffixes of a column name that blocks logins: `blocked_at`, `deleted_flag`.
 const LOGIN_BLOCK_NAME_SUFFIX: &str = "(?:at|on|date|time|since|utc|flag|user|account|yn|am)*";
 /// A regex for the names of second factors.
-const FACTOR_NAME_PATTERN: &str = "(?:t?otp|mfa|2fa|tfa|twofa|twofactor|multifactor|google2fa|googleauth|gauth|authenticator)\
+const SECOND_FACTOR_NAME_PATTERN: &str = "(?:t?otp|mfa|2fa|tfa|twofa|twofactor|multifactor|google2fa|googleauth|gauth|authenticator)\
                       (?:auth|authentication|authenticator)?";
 
 /// Fields of `--map`, each with a regex for its column names in other programs, after
 /// [`normalize`]. `$1` in a field stands for the regex's capture group. The first match counts.
 #[rustfmt::skip]
-const NAME_PATTERNS: &[(&str, &str)] = &[
+const COLUMN_NAME_PATTERNS: &[(&str, &str)] = &[
     ("account_id", "userid|uid|uuid|customerid|customernumber|kundennummer"),
     ("email", "(?:user|primary|login|account)e?mail(?:address)?|mail|emailaddresses|emailadresse|courriel|correo"),
     ("phone", "primaryphone(?:number)?|mobile(?:phone)?(?:number)?|cellphone|telephone|tel|telefon(?:nummer|o)?|handy"),
@@ -65,29 +65,29 @@ static COMPILED_PATTERNS: LazyLock<Vec<(&str, Regex)>> = LazyLock::new(|| {
         let pattern = pattern
             .replace("<WHOSE>", LOGIN_BLOCK_NAME_PREFIX)
             .replace("<SINCE>", LOGIN_BLOCK_NAME_SUFFIX)
-            .replace("<FACTOR>", FACTOR_NAME_PATTERN);
+            .replace("<FACTOR>", SECOND_FACTOR_NAME_PATTERN);
         (*field, names::compile_regex(&format!("^(?:{pattern})$")))
     };
-    NAME_PATTERNS.iter().map(compiled).collect()
+    COLUMN_NAME_PATTERNS.iter().map(compiled).collect()
 });
 
 /// What a column with this name means, if the name is known.
-pub(super) fn meaning_from_name(name: &str) -> Option<Meaning> {
+pub(super) fn meaning_from_name(name: &str) -> Option<FieldMeaning> {
     match Column::parse(name) {
         // `delete_time` is a plain timestamp only in Holdfast's exports, which also have a state.
         // In other tables it marks a deleted user.
         Ok(Column::Time("delete_time")) | Err(_) => {}
-        Ok(column) => return Some(Meaning::Field(column)),
+        Ok(column) => return Some(FieldMeaning::Field(column)),
     }
     let name = normalize(name);
     COMPILED_PATTERNS.iter().find_map(|(field, pattern)| {
         let mut named = String::new();
         pattern.captures(&name)?.expand(field, &mut named);
-        Meaning::parse(&named).ok()
+        FieldMeaning::parse(&named).ok()
     })
 }
 
-/// Whether the whole name is one of [`NAME_PATTERNS`].
+/// Whether the whole name is one of [`COLUMN_NAME_PATTERNS`].
 pub(super) fn is_known_column_name(name: &str) -> bool {
     let name = normalize(name);
     COMPILED_PATTERNS
@@ -97,40 +97,40 @@ pub(super) fn is_known_column_name(name: &str) -> bool {
 
 /// Guesses a column of a database view. A view is written for Holdfast, so its columns may be named
 /// like the fields of `--map`.
-pub(super) fn meaning_from_view_column(name: &str) -> Option<Meaning> {
+pub(super) fn meaning_from_view_column(name: &str) -> Option<FieldMeaning> {
     match normalize(name).as_str() {
-        "lastlogin" | "lastloginat" | "lastsigninat" => Some(Meaning::LastLogin),
-        "passkeys" => Some(Meaning::Credentials),
-        _ => Meaning::parse(name)
+        "lastlogin" | "lastloginat" | "lastsigninat" => Some(FieldMeaning::LastLogin),
+        "passkeys" => Some(FieldMeaning::Credentials),
+        _ => FieldMeaning::parse(name)
             .ok()
-            .filter(|meaning| !matches!(meaning, Meaning::Field(_))),
+            .filter(|meaning| !matches!(meaning, FieldMeaning::Field(_))),
     }
 }
 
 /// Corrects the guesses for columns whose meaning depends on other columns. `is_guessed` says
 /// whether a column has its meaning only from its name.
-pub(super) fn refine_by_other_columns(
+pub(super) fn refine_guesses_by_other_columns(
     names: &[String],
-    meanings: &mut [Meaning],
+    meanings: &mut [FieldMeaning],
     is_guessed: impl Fn(&str) -> bool,
 ) {
-    let is_secret = |meaning: &Meaning| matches!(meaning, Meaning::Totp("secret" | "secret_hex"));
+    let is_secret = |meaning: &FieldMeaning| matches!(meaning, FieldMeaning::Totp("secret" | "secret_hex"));
     // In a join of users with their second factors, the factor's columns begin at its type. A flag
     // such as `mfa_enabled` does not count, because it belongs to the users' table.
-    let joined_at = names.iter().position(|name| is_factor_type_column(name));
+    let joined_at = names.iter().position(|name| is_second_factor_type_column(name));
     for (at, name) in names.iter().enumerate().filter(|(_, name)| is_guessed(name)) {
         let is_joined = joined_at.is_some_and(|joined_at| joined_at < at);
         let mut secrets_before = meanings[..at]
             .iter()
-            .filter(|one| is_secret(one) || **one == Meaning::Password("hash"));
+            .filter(|one| is_secret(one) || **one == FieldMeaning::Password("hash"));
         let follows_secret = secrets_before.next_back().is_some_and(is_secret);
         let has_secret = meanings.iter().any(is_secret);
         let meaning = match normalize(name).as_str() {
-            "secret" if joined_at.is_some() && !has_secret => Meaning::Totp("secret"),
-            "status" if is_joined => Meaning::FactorStatus,
-            "algorithm" if follows_secret => Meaning::Totp("algorithm"),
-            "digits" if has_secret => Meaning::Totp("digits"),
-            "period" | "step" | "timestep" | "interval" if has_secret => Meaning::Totp("period"),
+            "secret" if joined_at.is_some() && !has_secret => FieldMeaning::Totp("secret"),
+            "status" if is_joined => FieldMeaning::FactorStatus,
+            "algorithm" if follows_secret => FieldMeaning::Totp("algorithm"),
+            "digits" if has_secret => FieldMeaning::Totp("digits"),
+            "period" | "step" | "timestep" | "interval" if has_secret => FieldMeaning::Totp("period"),
             _ => continue,
         };
         if !meanings.contains(&meaning) {
@@ -141,7 +141,7 @@ pub(super) fn refine_by_other_columns(
 
 /// Whether a column holds the type of a second factor, from a table of factors that was joined with
 /// the users.
-pub(super) fn is_factor_type_column(name: &str) -> bool {
+pub(super) fn is_second_factor_type_column(name: &str) -> bool {
     normalize(name) == "factortype"
 }
 
@@ -152,7 +152,7 @@ mod tests {
     #[test]
     fn every_pattern_is_for_a_field() {
         for (field, _) in COMPILED_PATTERNS.iter() {
-            assert!(Meaning::parse(&field.replace("$1", "digits")).is_ok(), "{field}");
+            assert!(FieldMeaning::parse(&field.replace("$1", "digits")).is_ok(), "{field}");
         }
     }
 

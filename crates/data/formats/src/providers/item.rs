@@ -2,10 +2,10 @@
 
 use holdfast_wire::v1;
 
-use super::{Credential, ExtraData};
+use super::{Credential, ExtraRecordData};
 use crate::json::{AccountJson, ServerFields};
 
-impl ExtraData {
+impl ExtraRecordData {
     /// Builds the import item, and moves the credentials into it. Its `index` is left at 0.
     /// `mirrors` says whether it is for the import modes MIRROR and COMPARE.
     ///
@@ -24,7 +24,7 @@ impl ExtraData {
         };
         if mirrors && account.is_deleted_or_merged() {
             item.set_source_row(v1::SourceRow::Absent);
-            *self = ExtraData::default();
+            *self = ExtraRecordData::default();
             return Ok(item);
         }
         self.store_create_time(&mut account, take);

@@ -9,14 +9,14 @@ use std::collections::HashMap;
 use super::{guess, names, suspect};
 
 /// The path suffix of the catch-all column, for an object's keys without a column of their own.
-pub(super) const CATCH_ALL_SUFFIX: &str = ".*";
+pub(super) const CATCH_ALL_COLUMN_SUFFIX: &str = ".*";
 
 /// The number of rows in which a key must occur to count as common. It is well above 2, because a
 /// join may repeat one user's secret key in several rows.
-const COMMON_KEY_ROWS_MIN: u64 = 10;
+const ROWS_FOR_COMMON_KEY_MIN: u64 = 10;
 
 /// Words that are usual in field names. They are known in addition to the names in `guess`.
-const COMMON_NAME_WORDS: &str = "access account address admin age api app assigned at auth avatar ban bio birth birthday city code codes \
+const COMMON_FIELD_NAME_WORDS: &str = "access account address admin age api app assigned at auth avatar ban bio birth birthday city code codes \
     company count country created data date email end expires first gender group groups has hash id identity in is \
     issuer key keys label language last locale login metadata middle name nickname note number password phone picture plan \
     postal primary profile provider providers reason refresh region reset role roles secret session sessions \
@@ -25,7 +25,7 @@ const COMMON_NAME_WORDS: &str = "access account address admin age api app assign
 
 /// For each JSON key, the number of rows that have it, and the number of the last such row.
 #[derive(Default)]
-pub(super) struct KeyCounts(HashMap<String, (u64, u64)>);
+pub(super) struct RowCountsByJsonKey(HashMap<String, (u64, u64)>);
 
 /// The JSON keys in `path` after its first `start` bytes, each with the path of the object that
 /// contains it.
@@ -34,7 +34,7 @@ fn nested_keys(path: &str, start: usize) -> impl Iterator<Item = (&str, &str)> {
     dots.filter_map(|(at, _)| Some((&path[..at], path[at + 1..].split(['.', '[']).next()?)))
 }
 
-impl KeyCounts {
+impl RowCountsByJsonKey {
     /// Counts row number `row` (from 1) for each JSON key in `path` after its first `start` bytes.
     pub(super) fn add(&mut self, path: &str, start: usize, row: u64) {
         for (_, key) in nested_keys(path, start) {
@@ -45,21 +45,21 @@ impl KeyCounts {
 
     /// The part of `path` before the first key that must not be shown, because it may be a secret.
     /// The first `start` bytes are not examined.
-    pub(super) fn path_before_hidden_key<'p>(&self, path: &'p str, start: usize) -> Option<&'p str> {
+    pub(super) fn path_before_possibly_secret_key<'p>(&self, path: &'p str, start: usize) -> Option<&'p str> {
         let is_common = |key: &str| {
             self.0
                 .get(&key.to_lowercase())
-                .is_some_and(|(rows, _)| *rows >= COMMON_KEY_ROWS_MIN)
+                .is_some_and(|(rows, _)| *rows >= ROWS_FOR_COMMON_KEY_MIN)
         };
-        let is_shown = |key: &str| is_known_key(key) || (is_common(key) && !suspect::looks_like_token(key));
+        let is_shown = |key: &str| is_known_field_name(key) || (is_common(key) && !suspect::looks_like_token(key));
         nested_keys(path, start)
             .find(|(_, key)| !is_shown(key))
             .map(|(outer, _)| outer)
     }
 }
 
-fn is_known_key(key: &str) -> bool {
-    let is_listed = |word: &str| COMMON_NAME_WORDS.split(' ').any(|listed| listed == word);
+fn is_known_field_name(key: &str) -> bool {
+    let is_listed = |word: &str| COMMON_FIELD_NAME_WORDS.split(' ').any(|listed| listed == word);
     guess::is_known_column_name(key) || names::to_snake_case(key).split('_').all(is_listed)
 }
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use serde_json::Value;
 
 use super::draft::AccountDraft;
-use super::left_out::ExtraData;
+use super::left_out::ExtraRecordData;
 use super::mapping::{Mapping, is_nested_in};
 use super::mapping_stats::{MappingStats, classify_value};
-use super::meaning::Meaning;
-use super::programs::Program;
+use super::meaning::FieldMeaning;
+use super::programs::SourceProgram;
 use super::{fields, login_block, suspect};
 use crate::json::AccountJson;
-use crate::table::cell::{self, Content};
+use crate::table::cell::{self, ContentKind};
 use crate::table::{Column, column, restriction_ends};
 
 /// The words that programs other than databases write for a missing value. In a text attribute,
@@ -21,11 +21,11 @@ const NULL_PLACEHOLDERS: [&str; 7] = ["None", "NaN", "nan", "NaT", "nil", "undef
 
 /// The columns of a table, with their meanings.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Layout {
+pub(crate) struct TableLayout {
     /// The user's mapping, completed with the program that wrote the table, if that is known.
     pub(crate) mapping: Arc<Mapping>,
     names: Vec<String>,
-    meanings: Vec<Meaning>,
+    meanings: Vec<FieldMeaning>,
     /// The columns of the primary identifiers, to which flags such as `email_verified` apply.
     primaries: Vec<usize>,
     /// The order in which the columns are read.
@@ -35,7 +35,7 @@ pub(crate) struct Layout {
 /// The meaning of each column of a table. It is shown to the user, because some are guessed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnMeanings {
-    /// The name of the [`Program`] whose table this is, if it is known.
+    /// The name of the [`SourceProgram`] whose table this is, if it is known.
     pub program: Option<&'static str>,
     /// The name of each column, and a description of its meaning.
     pub columns: Vec<(String, String)>,
@@ -43,12 +43,12 @@ pub struct ColumnMeanings {
     pub plain: Vec<String>,
 }
 
-impl Layout {
+impl TableLayout {
     pub(crate) fn new(mapping: &Mapping, names: &[String]) -> Self {
         let mut mapping = mapping.clone();
         mapping.program = mapping
             .program
-            .or_else(|| Program::detect(names))
+            .or_else(|| SourceProgram::detect(names))
             .filter(|_| !mapping.is_confirmed);
         mapping.omits_plus |= mapping.program.is_some_and(|program| program.omits_plus);
         for (setting, value) in mapping.program.map_or(&[][..], |program| program.hash) {
@@ -56,7 +56,7 @@ impl Layout {
         }
         let meanings = mapping.meanings(names, mapping.program);
         let columns = names.iter().zip(&meanings).map(|(name, meaning)| match meaning {
-            Meaning::Field(column) => (name.as_str(), Some(column)),
+            FieldMeaning::Field(column) => (name.as_str(), Some(column)),
             _ => (name.as_str(), None),
         });
         let primaries = column::primary_identifier_positions(columns);
@@ -64,13 +64,13 @@ impl Layout {
         // Restrictions come before their end times, and mapped attributes before unknown columns.
         let mut order: Vec<usize> = (0..names.len()).collect();
         order.sort_by_key(|at| match &meanings[*at] {
-            Meaning::Field(Column::Identifier("username", _)) => 2 + u8::from(!primaries.contains(at)),
-            Meaning::Field(Column::Identifier(..)) => u8::from(!primaries.contains(at)),
-            Meaning::Field(Column::RestrictionEnds) | Meaning::Unknown(_) => 5,
-            Meaning::LoginBlock(_) => 6,
+            FieldMeaning::Field(Column::Identifier("username", _)) => 2 + u8::from(!primaries.contains(at)),
+            FieldMeaning::Field(Column::Identifier(..)) => u8::from(!primaries.contains(at)),
+            FieldMeaning::Field(Column::RestrictionEnds) | FieldMeaning::Unknown(_) => 5,
+            FieldMeaning::LoginBlock(_) => 6,
             _ => 4,
         });
-        Layout {
+        TableLayout {
             primaries,
             order,
             mapping: Arc::new(mapping),
@@ -80,9 +80,9 @@ impl Layout {
     }
 
     /// The program that seems to have written the table, if the user has named another one.
-    pub(crate) fn other_detected_program(&self) -> Option<&'static str> {
+    pub(crate) fn detected_program_if_different(&self) -> Option<&'static str> {
         let is_mistaken = !self.mapping.program?.matches_columns(&self.names);
-        let writer = Program::detect(&self.names).filter(|_| is_mistaken);
+        let writer = SourceProgram::detect(&self.names).filter(|_| is_mistaken);
         writer.map(|writer| writer.name)
     }
 
@@ -90,7 +90,7 @@ impl Layout {
     pub(crate) fn id_column(&self) -> Option<usize> {
         self.meanings
             .iter()
-            .position(|meaning| *meaning == Meaning::Field(Column::AccountId))
+            .position(|meaning| *meaning == FieldMeaning::Field(Column::AccountId))
     }
 
     /// The position of the column with this name.
@@ -104,11 +104,11 @@ impl Layout {
 
     /// The account field or other meaning of each column, to show to the user.
     pub(crate) fn column_meanings(&self) -> ColumnMeanings {
-        let row = |(name, meaning): (&String, &Meaning)| {
+        let row = |(name, meaning): (&String, &FieldMeaning)| {
             let becomes = match meaning {
-                Meaning::Field(Column::Nameless) => return None,
-                Meaning::Ignore => "(left out)".to_owned(),
-                Meaning::Unknown(_) if suspect::is_secret(name) => {
+                FieldMeaning::Field(Column::Nameless) => return None,
+                FieldMeaning::Ignore => "(left out)".to_owned(),
+                FieldMeaning::Unknown(_) if suspect::is_secret(name) => {
                     format!("{} (only flags and times: it may be a secret)", meaning.name())
                 }
                 meaning => meaning.name(),
@@ -119,7 +119,7 @@ impl Layout {
             .names
             .iter()
             .zip(&self.meanings)
-            .filter(|(_, meaning)| matches!(meaning, Meaning::Unknown(_)));
+            .filter(|(_, meaning)| matches!(meaning, FieldMeaning::Unknown(_)));
         ColumnMeanings {
             plain: plain.map(|(name, _)| name.clone()).collect(),
             program: self.mapping.program.map(|program| program.name),
@@ -130,25 +130,25 @@ impl Layout {
     /// Whether a row is accepted although it has fewer or more cells than the header. Some
     /// spreadsheets omit or add empty cells at the end. But a line end or a separator in a value
     /// has the same effect, and then a ban or a credential would be lost.
-    pub(crate) fn allows_cell_count(&self, cells: &[String]) -> bool {
+    pub(crate) fn tolerates_cell_count_mismatch(&self, cells: &[String]) -> bool {
         let sure = if cells.len() > self.names.len() {
             0
         } else {
             cells.len()
         };
         let mut doubtful = self.names.iter().zip(&self.meanings).skip(sure);
-        let matters = |(name, meaning): (&String, &Meaning)| match meaning {
-            Meaning::Unknown(_) => suspect::may_affect_login(name),
+        let matters = |(name, meaning): (&String, &FieldMeaning)| match meaning {
+            FieldMeaning::Unknown(_) => suspect::may_affect_login(name),
             meaning => meaning.is_security_relevant(),
         };
         let has_identifier = self.meanings.iter().zip(cells).any(|(meaning, text)| {
-            matches!(meaning, Meaning::Field(Column::Identifier(..))) && !text.is_empty()
+            matches!(meaning, FieldMeaning::Field(Column::Identifier(..))) && !text.is_empty()
         });
         (has_identifier || self.primaries.is_empty()) && !doubtful.any(matters)
     }
 
     /// Converts a row to an account, and the extra data such as credentials.
-    pub(crate) fn convert_cells(&self, cells: Vec<String>) -> Result<(AccountJson, ExtraData), String> {
+    pub(crate) fn convert_cells(&self, cells: Vec<String>) -> Result<(AccountJson, ExtraRecordData), String> {
         let mut draft = AccountDraft::new(self.mapping.clone());
         let mut cells = cells.into_iter();
         let mut values = Vec::with_capacity(self.names.len());
@@ -159,9 +159,9 @@ impl Layout {
         self.build_account(draft, values)
     }
 
-    /// Like [`Layout::convert_cells`], for JSON or SQL values, which need no check for spreadsheet
-    /// damage.
-    pub(super) fn convert_values(&self, values: Vec<Value>) -> Result<(AccountJson, ExtraData), String> {
+    /// Like [`TableLayout::convert_cells`], for JSON or SQL values, which need no check for
+    /// spreadsheet damage.
+    pub(super) fn convert_values(&self, values: Vec<Value>) -> Result<(AccountJson, ExtraRecordData), String> {
         if values.len() != self.names.len() {
             return Err(format!(
                 "the row has {} values for {} columns",
@@ -176,7 +176,7 @@ impl Layout {
         &self,
         mut draft: AccountDraft,
         mut values: Vec<Value>,
-    ) -> Result<(AccountJson, ExtraData), String> {
+    ) -> Result<(AccountJson, ExtraRecordData), String> {
         let mapping = &self.mapping;
         if mapping.drafts {
             draft.rest.shapes = values.iter().map(classify_value).collect();
@@ -197,7 +197,7 @@ impl Layout {
         // Ignore errors for a deleted user, whose values programs often overwrite with
         // placeholders.
         if mapping.mirrors && draft.account.is_deleted_or_merged() {
-            return Ok((draft.account, ExtraData::default()));
+            return Ok((draft.account, ExtraRecordData::default()));
         }
         read.map(|()| draft.finish())
     }
@@ -206,29 +206,29 @@ impl Layout {
     fn add_cell(&self, draft: &mut AccountDraft, at: usize, values: &mut [Value]) -> Result<(), String> {
         let text = &fields::value_text(&values[at])[..];
         match &self.meanings[at] {
-            Meaning::Field(Column::Verified(_)) => drop(is_verified(text)?),
-            Meaning::Field(_) if text.is_empty() => {}
-            Meaning::Field(Column::Identifier(kind, _)) if *kind != "external" => {
-                let flag = Meaning::Field(Column::Verified(kind));
+            FieldMeaning::Field(Column::Verified(_)) => drop(is_verified(text)?),
+            FieldMeaning::Field(_) if text.is_empty() => {}
+            FieldMeaning::Field(Column::Identifier(kind, _)) if *kind != "external" => {
+                let flag = FieldMeaning::Field(Column::Verified(kind));
                 let flag = self.meanings.iter().position(|meaning| *meaning == flag);
                 let is_set =
                     flag.is_some_and(|flag| is_verified(&fields::value_text(&values[flag])) == Ok(true));
                 draft.add_table_identifier(kind, text, is_set && self.primaries.contains(&at));
             }
-            Meaning::Field(Column::Restrictions) if text.starts_with(['[', '{']) => {
+            FieldMeaning::Field(Column::Restrictions) if text.starts_with(['[', '{']) => {
                 Column::Restrictions.set(&mut draft.account, cell::parse_list(text)?.join(" "))?;
             }
             // A fixed-width column is padded with spaces.
-            hash @ Meaning::Password("hash") => draft.add_value(hash, &self.names[at], text.trim().into())?,
-            Meaning::Field(Column::Identifiers(kind)) => add_identifiers(draft, kind, text, false)?,
-            Meaning::VerifiedList(kind) => add_identifiers(draft, kind, text, true)?,
-            Meaning::Field(Column::Locale) => draft.set_locale(text.to_owned()),
-            Meaning::Field(Column::TimeZone) => draft.set_time_zone(text.to_owned()),
-            Meaning::Field(Column::Time("create_time")) => draft.set_create_time(Some(Value::from(text))),
-            Meaning::Field(Column::RestrictionEnds) => {
-                restriction_ends::apply_entries(&mut draft.account.restrictions, &cell::parse_list(text)?)?;
+            hash @ FieldMeaning::Password("hash") => draft.add_value_with_meaning(hash, &self.names[at], text.trim().into())?,
+            FieldMeaning::Field(Column::Identifiers(kind)) => add_identifiers(draft, kind, text, false)?,
+            FieldMeaning::VerifiedList(kind) => add_identifiers(draft, kind, text, true)?,
+            FieldMeaning::Field(Column::Locale) => draft.set_locale(text.to_owned()),
+            FieldMeaning::Field(Column::TimeZone) => draft.set_time_zone(text.to_owned()),
+            FieldMeaning::Field(Column::Time("create_time")) => draft.set_create_time(Some(Value::from(text))),
+            FieldMeaning::Field(Column::RestrictionEnds) => {
+                restriction_ends::apply_expiry_times(&mut draft.account.restrictions, &cell::parse_list(text)?)?;
             }
-            meaning => draft.add_value(meaning, &self.names[at], values[at].take())?,
+            meaning => draft.add_value_with_meaning(meaning, &self.names[at], values[at].take())?,
         }
         Ok(())
     }
@@ -254,13 +254,13 @@ fn is_verified(text: &str) -> Result<bool, String> {
 fn clean_cell(
     draft: &mut AccountDraft,
     name: &str,
-    meaning: &Meaning,
+    meaning: &FieldMeaning,
     text: String,
 ) -> Result<String, String> {
     let content = match meaning {
-        Meaning::Field(column) => column.content(),
-        Meaning::Unknown(_) => Content::Text,
-        Meaning::LoginBlock(_) | Meaning::FactorStatus | Meaning::VerifiedList(_) => Content::Other,
+        FieldMeaning::Field(column) => column.content_kind(),
+        FieldMeaning::Unknown(_) => ContentKind::Text,
+        FieldMeaning::LoginBlock(_) | FieldMeaning::FactorStatus | FieldMeaning::VerifiedList(_) => ContentKind::Other,
         // All other columns hold secrets. Skip the checks for spreadsheet damage, because their
         // errors would contain the value.
         _ if cell::is_null(&text) || NULL_PLACEHOLDERS.contains(&text.as_str()) => return Ok(String::new()),
@@ -269,7 +269,7 @@ fn clean_cell(
     if let Some(text) = cell::unescape(&text) {
         return Ok(text.to_owned());
     }
-    if cell::is_null(&text) || (content != Content::Text && NULL_PLACEHOLDERS.contains(&text.as_str())) {
+    if cell::is_null(&text) || (content != ContentKind::Text && NULL_PLACEHOLDERS.contains(&text.as_str())) {
         draft.rest.note(name, "a word such as NULL was read as no value");
         return Ok(String::new());
     }
@@ -277,17 +277,17 @@ fn clean_cell(
         return Ok(text);
     };
     match meaning {
-        Meaning::Unknown(_) if suspect::is_secret(name) => Ok(text),
-        Meaning::Unknown(_) if suspect::may_affect_login(name) => Err(why),
-        _ if content == Content::Text => {
+        FieldMeaning::Unknown(_) if suspect::is_secret(name) => Ok(text),
+        FieldMeaning::Unknown(_) if suspect::may_affect_login(name) => Err(why),
+        _ if content == ContentKind::Text => {
             draft
                 .rest
                 .note(name, "a spreadsheet may have damaged it; it is kept as it is");
             Ok(text)
         }
         // This is not a valid phone number, so it becomes an attribute later.
-        Meaning::Field(Column::Identifier("phone", _)) if cell::is_spreadsheet_error(&text) => Ok(text),
-        Meaning::Field(
+        FieldMeaning::Field(Column::Identifier("phone", _)) if cell::is_spreadsheet_error(&text) => Ok(text),
+        FieldMeaning::Field(
             Column::Attribute(..)
             | Column::Label(_)
             | Column::DisplayName

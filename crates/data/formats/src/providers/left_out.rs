@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 
 use super::credential::Credential;
 use super::fields::is_empty;
-use super::suspect::{AmbiguousField, Suspicion, is_secret};
+use super::suspect::{AmbiguousField, SuspectedContent, is_secret};
 use crate::json::{AccountJson, AttributeForm, ServerFields};
 
 /// The default reason why a value is left out.
-pub(super) const NO_FIELD_REASON: &str = "Holdfast has no field for it";
+pub(super) const NO_MATCHING_FIELD_REASON: &str = "Holdfast has no field for it";
 /// The remark about a field that blocks the login.
 pub(super) const RESTRICTED_REMARK: &str = "the account is restricted";
 /// The reason given for a field that `--map ignore` names.
@@ -43,7 +43,7 @@ pub struct Remark {
 
 /// The data in a record that is not part of the account.
 #[derive(Debug, Default, PartialEq)]
-pub struct ExtraData {
+pub struct ExtraRecordData {
     /// When the service created the user, in RFC 3339.
     pub(super) create_time: Option<String>,
     /// The credentials to store with the account.
@@ -60,13 +60,13 @@ pub struct ExtraData {
     /// claims mean the same identifier. A claim is empty if only the cluster can validate it.
     pub claims: Vec<Vec<u8>>,
     /// All suspicious fields, including those that are not reported as ambiguous for this user.
-    pub(super) findings: Vec<(String, Suspicion)>,
+    pub(super) findings: Vec<(String, SuspectedContent)>,
     /// The class of each column's value, such as empty or true. Filled only while a mapping file is
     /// drafted.
     pub(super) shapes: Vec<&'static str>,
 }
 
-impl ExtraData {
+impl ExtraRecordData {
     /// Records that a value is left out because Holdfast cannot store it. A value without
     /// information, such as `false`, is not recorded.
     pub(super) fn leave_out(&mut self, field: &str, value: &Value, why: &'static str) {
@@ -117,7 +117,7 @@ impl ExtraData {
         self.push_remark(field, None, what, false);
     }
 
-    /// Like [`ExtraData::note`], for a change that loses data, such as a truncated name.
+    /// Like [`ExtraRecordData::note`], for a change that loses data, such as a truncated name.
     pub(super) fn note_data_loss(&mut self, field: &str, what: &'static str) {
         self.push_remark(field, None, what, true);
     }
@@ -251,16 +251,16 @@ mod tests {
         let mut tally = RemarkTally::default();
         assert_eq!(tally.left_out.table(), None);
         for address in ["198.51.100.7", "203.0.113.20"] {
-            let mut rest = ExtraData::default();
-            rest.leave_out("last_ip", &json!(address), NO_FIELD_REASON);
-            rest.leave_out("multifactor", &json!([]), NO_FIELD_REASON);
-            rest.leave_out("notBefore", &json!(0), NO_FIELD_REASON);
+            let mut rest = ExtraRecordData::default();
+            rest.leave_out("last_ip", &json!(address), NO_MATCHING_FIELD_REASON);
+            rest.leave_out("multifactor", &json!([]), NO_MATCHING_FIELD_REASON);
+            rest.leave_out("notBefore", &json!(0), NO_MATCHING_FIELD_REASON);
             rest.ignore_credential("password_hash", false);
             rest.note("name", "it was changed");
             tally.add(&rest.remarks);
         }
         let expected = json!([
-            { "field": "last_ip", "count": 2, "example": "000.00.000.0", "reason": NO_FIELD_REASON },
+            { "field": "last_ip", "count": 2, "example": "000.00.000.0", "reason": NO_MATCHING_FIELD_REASON },
             { "field": "password_hash", "count": 2, "example": "(secret)", "reason": IGNORED_REASON },
         ]);
         assert_eq!(tally.left_out.to_json(), Some(expected));
@@ -273,22 +273,22 @@ mod tests {
     fn a_report_of_very_many_fields_stays_short() {
         let mut tally = RemarkTally::default();
         for number in 0..LISTED_FIELDS_MAX as u64 + 5 {
-            let mut rest = ExtraData::default();
-            rest.leave_out(&format!("field {number}"), &json!(1), NO_FIELD_REASON);
+            let mut rest = ExtraRecordData::default();
+            rest.leave_out(&format!("field {number}"), &json!(1), NO_MATCHING_FIELD_REASON);
             tally.add(&rest.remarks);
         }
         assert_eq!(tally.left_out.0.len(), LISTED_FIELDS_MAX + 1);
         assert_eq!(
-            tally.left_out.0[&(OTHER_FIELDS_LABEL.to_owned(), NO_FIELD_REASON.into())].0,
+            tally.left_out.0[&(OTHER_FIELDS_LABEL.to_owned(), NO_MATCHING_FIELD_REASON.into())].0,
             5
         );
     }
 
     #[test]
     fn the_time_of_creation_is_kept() {
-        let rest = || ExtraData {
+        let rest = || ExtraRecordData {
             create_time: Some("2020-10-06T15:35:35Z".to_owned()),
-            ..ExtraData::default()
+            ..ExtraRecordData::default()
         };
         let mut account = AccountJson::default();
         rest().store_create_time(&mut account, ServerFields::All);

@@ -182,7 +182,7 @@ pub(super) fn is_time(text: &str) -> bool {
 
 /// Parses a timestamp. Without a time zone, the latest possible one is assumed, so that no
 /// restriction ends too early.
-pub(super) fn parse_time_in_latest_zone(text: &str) -> Option<String> {
+pub(super) fn parse_time_assuming_westmost_zone(text: &str) -> Option<String> {
     fields::parse_time(&Value::from(text)).or_else(|| {
         let latest = [format!("{text}-12:00"), format!("{text}T23:59:59-12:00")];
         latest
@@ -203,7 +203,7 @@ fn restrict_until(code: &str, text: &str) -> Result<LoginEffect, String> {
     if matches!(text, "" | "-infinity") {
         return Ok(LoginEffect::None);
     }
-    match parse_time_in_latest_zone(text) {
+    match parse_time_assuming_westmost_zone(text) {
         _ if text.starts_with("9999-") || is_in_word_list(NO_EXPIRY_VALUES, text) => restrict(None),
         Some(end) if has_passed(&end) => Ok(LoginEffect::None),
         Some(end) => restrict(Some(end)),

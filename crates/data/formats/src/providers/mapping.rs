@@ -15,9 +15,9 @@ use holdfast_wire::v1;
 pub(crate) use self::file::MAPPED_COLUMNS_MAX;
 pub(super) use self::file::UNDECIDED;
 use super::login_block::LoginBlock;
-use super::meaning::Meaning;
+use super::meaning::FieldMeaning;
 use super::password::HashParts;
-use super::programs::{PROGRAMS, Program};
+use super::programs::{PROGRAMS, SourceProgram};
 use super::{guess, names};
 use crate::Error;
 use crate::table::Column;
@@ -26,11 +26,11 @@ use crate::table::Column;
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Mapping {
     /// The meanings that the user has assigned, each with the name of its column or field.
-    given: Vec<(Meaning, String)>,
+    given: Vec<(FieldMeaning, String)>,
     /// The hash settings from `--hash`, for password hashes that do not state their own.
     pub(super) hash: HashParts,
     /// The program that wrote the table. `None`: it is recognized by its columns.
-    pub program: Option<&'static Program>,
+    pub program: Option<&'static SourceProgram>,
     /// Whether credentials are left out.
     pub without_credentials: bool,
     /// The field with the list of users, if one JSON object has them all. `None`: `users`.
@@ -47,16 +47,16 @@ pub struct Mapping {
     /// The realm's rules for identifiers.
     pub(super) rules: RealmConfig,
     /// For each entry of `given`, whether its column has occurred in the input.
-    met: Vec<SeenFlag>,
+    met: Vec<FieldSeenFlag>,
 }
 
 /// Whether any record had a mapped field. All threads and all copies of a mapping share the flag.
 #[derive(Debug, Clone, Default)]
-struct SeenFlag(Arc<AtomicBool>);
+struct FieldSeenFlag(Arc<AtomicBool>);
 
-impl PartialEq for SeenFlag {
+impl PartialEq for FieldSeenFlag {
     /// Always equal, because the flag does not change what a mapping means.
-    fn eq(&self, _: &SeenFlag) -> bool {
+    fn eq(&self, _: &FieldSeenFlag) -> bool {
         true
     }
 }
@@ -66,7 +66,7 @@ impl Mapping {
     pub fn new(pairs: &[(String, String)]) -> Result<Self, String> {
         let mut mapping = Mapping::default();
         for (field, column) in pairs {
-            let meaning = Meaning::parse(field).map_err(|why| format!("--map {field}: {why}"))?;
+            let meaning = FieldMeaning::parse(field).map_err(|why| format!("--map {field}: {why}"))?;
             mapping
                 .assign(meaning, column)
                 .map_err(|why| format!("--map has {why}"))?;
@@ -74,9 +74,9 @@ impl Mapping {
         Ok(mapping)
     }
 
-    fn assign(&mut self, meaning: Meaning, column: &str) -> Result<(), String> {
+    fn assign(&mut self, meaning: FieldMeaning, column: &str) -> Result<(), String> {
         // Allow several hash columns, because some users may have their password in an older one.
-        let may_repeat = meaning == Meaning::Password("hash");
+        let may_repeat = meaning == FieldMeaning::Password("hash");
         if !may_repeat && self.given.iter().any(|(known, _)| known.collides_with(&meaning)) {
             return Err(format!("two columns for {}", meaning.name()));
         }
@@ -84,12 +84,12 @@ impl Mapping {
             return Err(format!("two fields for the column {column}"));
         }
         self.given.push((meaning, column.to_owned()));
-        self.met.push(SeenFlag::default());
+        self.met.push(FieldSeenFlag::default());
         Ok(())
     }
 
     /// Sets the rules of the realm, which decide what can be an identifier.
-    pub fn set_rules(&mut self, rules: &v1::RealmConfig) {
+    pub fn set_realm_rules(&mut self, rules: &v1::RealmConfig) {
         self.rules.email_local_part_case_insensitive = rules.email_local_part_case_insensitive;
         self.rules
             .default_phone_region
@@ -112,26 +112,26 @@ impl Mapping {
     /// Whether an assigned column can hold the end of the restriction with this code.
     pub fn can_store_restriction_end(&self, code: &str) -> bool {
         self.given.iter().any(|(meaning, _)| match meaning {
-            Meaning::LoginBlock(LoginBlock::Until(own)) => own == code,
-            meaning => matches!(meaning, Meaning::Field(Column::RestrictionEnds)),
+            FieldMeaning::LoginBlock(LoginBlock::Until(own)) => own == code,
+            meaning => matches!(meaning, FieldMeaning::Field(Column::RestrictionEnds)),
         })
     }
 
     /// The first `--map` field that is allowed only for tables. An identity service's export has
     /// fixed fields for that data, so it cannot be mapped.
-    pub fn table_only_field(&self) -> Option<String> {
-        let is_of_tables = |meaning: &&Meaning| match meaning {
-            Meaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
-            meaning => matches!(meaning, Meaning::VerifiedList(_) | Meaning::Identifiers),
+    pub fn first_field_only_for_tables(&self) -> Option<String> {
+        let is_of_tables = |meaning: &&FieldMeaning| match meaning {
+            FieldMeaning::Field(column) => !matches!(column, Column::Attribute(..) | Column::Label(_)),
+            meaning => matches!(meaning, FieldMeaning::VerifiedList(_) | FieldMeaning::Identifiers),
         };
         let mut meanings = self.given.iter().map(|(meaning, _)| meaning);
-        meanings.find(is_of_tables).map(Meaning::name)
+        meanings.find(is_of_tables).map(FieldMeaning::name)
     }
 
     /// Whether `name` is a known column name, which marks its row as the header. A title above the
     /// table, or a value such as `active`, does not count.
     pub(crate) fn is_known_column(&self, name: &str) -> bool {
-        let is_field = || matches!(guess::meaning_from_name(name), Some(Meaning::Field(_)));
+        let is_field = || matches!(guess::meaning_from_name(name), Some(FieldMeaning::Field(_)));
         let is_of_program = || {
             PROGRAMS
                 .iter()
@@ -185,7 +185,7 @@ impl Mapping {
     }
 
     /// The mapped fields that are not among the columns `names`, and so must be nested in one.
-    pub(super) fn nested_fields(&self, names: &[String]) -> impl Iterator<Item = &(Meaning, String)> {
+    pub(super) fn nested_fields(&self, names: &[String]) -> impl Iterator<Item = &(FieldMeaning, String)> {
         self.given
             .iter()
             .filter(|(_, field)| !names.iter().any(|name| is_same_name(name, field)))
@@ -197,9 +197,9 @@ impl Mapping {
     }
 
     /// Like [`Mapping::assigned_meaning`], and records that the input has this field.
-    pub(crate) fn mark_seen_and_get_meaning(&self, name: &str) -> Option<&Meaning> {
+    pub(crate) fn mark_seen_and_get_meaning(&self, name: &str) -> Option<&FieldMeaning> {
         let at = self.columns().position(|column| is_same_name(column, name))?;
-        let SeenFlag(met) = &self.met[at];
+        let FieldSeenFlag(met) = &self.met[at];
         if !met.load(Ordering::Relaxed) {
             met.store(true, Ordering::Relaxed);
         }
@@ -211,7 +211,7 @@ impl Mapping {
         let unmet = self
             .columns()
             .zip(&self.met)
-            .filter(|(_, SeenFlag(met))| !met.load(Ordering::Relaxed));
+            .filter(|(_, FieldSeenFlag(met))| !met.load(Ordering::Relaxed));
         unmet.map(|(column, _)| column).collect()
     }
 
@@ -221,17 +221,17 @@ impl Mapping {
     }
 
     /// The meaning that the user has given a column or field.
-    pub(super) fn assigned_meaning(&self, name: &str) -> Option<&Meaning> {
+    pub(super) fn assigned_meaning(&self, name: &str) -> Option<&FieldMeaning> {
         let given = self.given.iter().find(|(_, column)| is_same_name(column, name));
         given.map(|(meaning, _)| meaning)
     }
 
     /// The meaning of each column of a table.
-    pub(super) fn meanings(&self, names: &[String], program: Option<&Program>) -> Vec<Meaning> {
+    pub(super) fn meanings(&self, names: &[String], program: Option<&SourceProgram>) -> Vec<FieldMeaning> {
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
-        let mut meanings: Vec<Meaning> = Vec::with_capacity(names.len());
+        let mut meanings: Vec<FieldMeaning> = Vec::with_capacity(names.len());
         for name in names {
-            let of_program = program.and_then(|program| Meaning::parse(program.field_for_column(name)?).ok());
+            let of_program = program.and_then(|program| FieldMeaning::parse(program.field_for_column(name)?).ok());
             let of_view = self
                 .is_view
                 .then(|| guess::meaning_from_view_column(name))
@@ -242,9 +242,9 @@ impl Mapping {
             // Drop a guess if another column already has that meaning. A guess that blocks logins
             // stays even then. Otherwise mapping one such column would let in the users that
             // another column blocks.
-            let is_free = |guessed: &Meaning| {
-                let displaces = |(given, _): &(Meaning, String)| {
-                    given.collides_with(guessed) || (matches!(given, Meaning::Field(_)) && given == guessed)
+            let is_free = |guessed: &FieldMeaning| {
+                let displaces = |(given, _): &(FieldMeaning, String)| {
+                    given.collides_with(guessed) || (matches!(given, FieldMeaning::Field(_)) && given == guessed)
                 };
                 !self.given.iter().any(displaces)
                     && !meanings.iter().any(|other| other.collides_with(guessed))
@@ -252,7 +252,7 @@ impl Mapping {
             let meaning = match (self.assigned_meaning(name), guessed.filter(is_free)) {
                 (Some(given), _) => given.clone(),
                 (None, Some(guessed)) => guessed,
-                (None, None) => Meaning::Unknown(self.unused_attribute_name(name, &meanings)),
+                (None, None) => FieldMeaning::Unknown(self.unused_attribute_name(name, &meanings)),
             };
             meanings.push(meaning);
         }
@@ -260,30 +260,30 @@ impl Mapping {
             self.assigned_meaning(name).is_none()
                 && program.is_none_or(|program| program.field_for_column(name).is_none())
         };
-        guess::refine_by_other_columns(names, &mut meanings, is_guessed);
+        guess::refine_guesses_by_other_columns(names, &mut meanings, is_guessed);
         // Without a hash or TOTP column, a column such as `rounds` is an ordinary attribute.
         for (at, name) in names.iter().enumerate() {
-            let secrets: &[Meaning] = match meanings[at] {
-                Meaning::Password(_) => &[Meaning::Password("hash")],
-                Meaning::Totp(_) => &[Meaning::Totp("secret"), Meaning::Totp("secret_hex")],
+            let secrets: &[FieldMeaning] = match meanings[at] {
+                FieldMeaning::Password(_) => &[FieldMeaning::Password("hash")],
+                FieldMeaning::Totp(_) => &[FieldMeaning::Totp("secret"), FieldMeaning::Totp("secret_hex")],
                 _ => continue,
             };
             if !secrets.iter().any(|secret| meanings.contains(secret))
                 && self.assigned_meaning(name).is_none()
             {
-                meanings[at] = Meaning::Unknown(self.unused_attribute_name(name, &meanings));
+                meanings[at] = FieldMeaning::Unknown(self.unused_attribute_name(name, &meanings));
             }
         }
         meanings
     }
 
     /// An unused attribute name for a column. It gets a number if another column has that name.
-    fn unused_attribute_name(&self, column: &str, others: &[Meaning]) -> String {
+    fn unused_attribute_name(&self, column: &str, others: &[FieldMeaning]) -> String {
         let name = names::to_attribute_name(column);
         let is_free = |name: &String| {
             let mut all = others.iter().chain(self.given.iter().map(|(meaning, _)| meaning));
             !all.any(|other| match other {
-                Meaning::Unknown(other) | Meaning::Field(Column::Attribute(other, _)) => other == name,
+                FieldMeaning::Unknown(other) | FieldMeaning::Field(Column::Attribute(other, _)) => other == name,
                 _ => false,
             })
         };
@@ -295,12 +295,12 @@ impl Mapping {
 
 /// Guesses the meaning of a column. Columns such as `state` are account fields only in a Holdfast
 /// export (`is_export`). In most other tables, `state` is part of a postal address.
-fn guess_column_meaning(name: &str, is_export: bool, has_state: bool) -> Option<Meaning> {
+fn guess_column_meaning(name: &str, is_export: bool, has_state: bool) -> Option<FieldMeaning> {
     match Column::parse(name) {
         Ok(Column::State | Column::Revision) if !is_export => None,
-        Ok(column @ Column::Time(_)) if is_export && has_state => Some(Meaning::Field(column)),
+        Ok(column @ Column::Time(_)) if is_export && has_state => Some(FieldMeaning::Field(column)),
         Ok(Column::Attribute(name, of_type)) if !is_export && of_type == "string" => {
-            Some(Meaning::Unknown(name))
+            Some(FieldMeaning::Unknown(name))
         }
         _ => guess::meaning_from_name(name),
     }
@@ -327,7 +327,7 @@ mod tests {
     fn column_meanings(mapping: &Mapping, names: &str) -> String {
         let names: Vec<String> = names.split(',').map(str::to_owned).collect();
         let meanings = mapping.meanings(&names, None);
-        meanings.iter().map(Meaning::name).collect::<Vec<_>>().join(",")
+        meanings.iter().map(FieldMeaning::name).collect::<Vec<_>>().join(",")
     }
 
     fn mapping(pairs: &[(&str, &str)]) -> Result<Mapping, String> {

@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::keys::{CATCH_ALL_SUFFIX, KeyCounts};
-use super::left_out::{ExtraData, RESTRICTED_REMARK};
+use super::keys::{CATCH_ALL_COLUMN_SUFFIX, RowCountsByJsonKey};
+use super::left_out::{ExtraRecordData, RESTRICTED_REMARK};
 use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, UNDECIDED, is_nested_in};
-use super::meaning::Meaning;
-use super::suspect::{self, AmbiguousField, Suspicion};
+use super::meaning::FieldMeaning;
+use super::suspect::{self, AmbiguousField, SuspectedContent};
 use super::{fields, names};
 use crate::table::cell;
 
 /// The minimum number of rows for the warning that a column would restrict most users.
-const RESTRICTION_WARNING_ROWS_MIN: u64 = 10;
+const MASS_RESTRICTION_WARNING_ROWS_MIN: u64 = 10;
 
 const HIDDEN_KEYS_NOTE: &str =
     "has keys that are not shown, because they may be secrets. Look at them in the data";
@@ -43,18 +43,18 @@ pub struct MappingStats {
     entries: Vec<FieldStats>,
     columns: usize,
     rows: u64,
-    keys: KeyCounts,
+    keys: RowCountsByJsonKey,
     /// The counts that belong to no single column.
-    facts: OutcomeCounts,
+    facts: ValueOutcomeCounts,
 }
 
 #[derive(Default)]
-struct OutcomeCounts(BTreeMap<String, u64>);
+struct ValueOutcomeCounts(BTreeMap<String, u64>);
 
 struct FieldStats {
     name: String,
-    meaning: Meaning,
-    facts: OutcomeCounts,
+    meaning: FieldMeaning,
+    facts: ValueOutcomeCounts,
     is_secret: bool,
     /// For a nested field: the position of the column that contains it.
     found_in: Option<usize>,
@@ -72,7 +72,7 @@ pub(super) fn classify_value(value: &Value) -> &'static str {
     }
 }
 
-impl OutcomeCounts {
+impl ValueOutcomeCounts {
     fn add(&mut self, fact: &str) {
         match self.0.get_mut(fact) {
             Some(count) => *count += 1,
@@ -89,18 +89,18 @@ impl OutcomeCounts {
 }
 
 impl FieldStats {
-    fn new(name: &str, meaning: Meaning) -> Self {
+    fn new(name: &str, meaning: FieldMeaning) -> Self {
         // Judge the column by its name alone. It may have no suspicious value yet, but the mapping
         // will also apply to future rows.
-        let suspicion = suspect::classify_name(name).filter(|_| matches!(meaning, Meaning::Unknown(_)));
-        let ambiguity = suspicion.filter(|suspicion| *suspicion != Suspicion::Secret);
-        let has_others = name.ends_with(CATCH_ALL_SUFFIX) && matches!(meaning, Meaning::Unknown(_));
+        let suspicion = suspect::classify_name(name).filter(|_| matches!(meaning, FieldMeaning::Unknown(_)));
+        let ambiguity = suspicion.filter(|suspicion| *suspicion != SuspectedContent::Secret);
+        let has_others = name.ends_with(CATCH_ALL_COLUMN_SUFFIX) && matches!(meaning, FieldMeaning::Unknown(_));
         FieldStats {
             found_in: None,
             name: name.to_owned(),
             meaning,
-            facts: OutcomeCounts::default(),
-            is_secret: suspicion == Some(Suspicion::Secret),
+            facts: ValueOutcomeCounts::default(),
+            is_secret: suspicion == Some(SuspectedContent::Secret),
             ambiguity: ambiguity
                 .map(|suspicion| AmbiguousField::from_suspicion(name, suspicion).what)
                 .or_else(|| has_others.then(|| HIDDEN_KEYS_NOTE.to_owned())),
@@ -109,7 +109,7 @@ impl FieldStats {
 }
 
 impl MappingStats {
-    pub(super) fn new(mapping: Arc<Mapping>, names: &[String], meanings: &[Meaning]) -> Self {
+    pub(super) fn new(mapping: Arc<Mapping>, names: &[String], meanings: &[FieldMeaning]) -> Self {
         let inner = mapping
             .nested_fields(names)
             .map(|(meaning, name)| (name, meaning));
@@ -121,14 +121,14 @@ impl MappingStats {
             entries,
             columns: names.len(),
             rows: 0,
-            keys: KeyCounts::default(),
-            facts: OutcomeCounts::default(),
+            keys: RowCountsByJsonKey::default(),
+            facts: ValueOutcomeCounts::default(),
             mapping,
         }
     }
 
     /// Counts a row, or the reason why it was rejected.
-    pub fn add(&mut self, row: Result<&ExtraData, &str>) {
+    pub fn add(&mut self, row: Result<&ExtraRecordData, &str>) {
         self.rows += 1;
         let rest = match row {
             Ok(rest) => rest,
@@ -141,11 +141,11 @@ impl MappingStats {
             entry.facts.add(shape);
         }
         for (field, suspicion) in &rest.findings {
-            let Some(entry) = self.entry_for(field) else {
+            let Some(entry) = self.stats_for_field(field) else {
                 continue;
             };
             match suspicion {
-                Suspicion::Secret | Suspicion::Password if entry.name == *field => entry.is_secret = true,
+                SuspectedContent::Secret | SuspectedContent::Password if entry.name == *field => entry.is_secret = true,
                 _ => drop(
                     entry
                         .ambiguity
@@ -154,7 +154,7 @@ impl MappingStats {
             }
         }
         for ambiguity in &rest.ambiguous_fields {
-            if let Some(entry) = self.entry_for(&ambiguity.field) {
+            if let Some(entry) = self.stats_for_field(&ambiguity.field) {
                 entry.facts.add("the meaning is in doubt");
                 entry.ambiguity = Some(ambiguity.what.clone());
             }
@@ -173,7 +173,7 @@ impl MappingStats {
     }
 
     /// The position in `entries` of this field, or else of the column that contains it.
-    fn entry_index(&self, field: &str) -> Option<usize> {
+    fn field_stats_index(&self, field: &str) -> Option<usize> {
         let own = self.entries.iter().position(|entry| entry.name == field);
         own.or_else(|| {
             self.entries[..self.columns]
@@ -182,8 +182,8 @@ impl MappingStats {
         })
     }
 
-    fn counts_for_field(&mut self, field: &str) -> &mut OutcomeCounts {
-        match self.entry_index(field) {
+    fn counts_for_field(&mut self, field: &str) -> &mut ValueOutcomeCounts {
+        match self.field_stats_index(field) {
             Some(at) => &mut self.entries[at].facts,
             None => &mut self.facts,
         }
@@ -191,8 +191,8 @@ impl MappingStats {
 
     /// The statistics entry for a field. A nested field gets its own entry, unless its name may be
     /// personal data.
-    fn entry_for(&mut self, field: &str) -> Option<&mut FieldStats> {
-        let known = self.entries[self.entry_index(field)?].name.len();
+    fn stats_for_field(&mut self, field: &str) -> Option<&mut FieldStats> {
+        let known = self.entries[self.field_stats_index(field)?].name.len();
         let ends = field
             .match_indices('.')
             .map(|(end, _)| end)
@@ -201,14 +201,14 @@ impl MappingStats {
             .map(|end| &field[..end])
             .find(|outer| suspect::may_have_secret_keys(outer))
             .unwrap_or(field);
-        let mut at = self.entry_index(field)?;
+        let mut at = self.field_stats_index(field)?;
         let inner = field[self.entries[at].name.len()..].strip_prefix('.');
         if inner.is_some_and(|inner| inner.split('.').all(names::looks_like_field_name))
             && self.entries.len() < MAPPED_COLUMNS_MAX
         {
             self.entries.push(FieldStats {
                 found_in: Some(at),
-                ..FieldStats::new(field, Meaning::Unknown(names::to_attribute_name(field)))
+                ..FieldStats::new(field, FieldMeaning::Unknown(names::to_attribute_name(field)))
             });
             at = self.entries.len() - 1;
         }
@@ -222,9 +222,9 @@ impl MappingStats {
     /// `approved`, but use it only if that feature is enabled.
     fn mass_restriction_warning(&self, entry: &FieldStats) -> Option<AmbiguousField> {
         let count = *entry.facts.0.get(RESTRICTED_REMARK)?;
-        let is_guess = matches!(entry.meaning, Meaning::LoginBlock(_))
+        let is_guess = matches!(entry.meaning, FieldMeaning::LoginBlock(_))
             && self.mapping.assigned_meaning(&entry.name).is_none();
-        (is_guess && self.rows >= RESTRICTION_WARNING_ROWS_MIN && count > self.rows / 2).then(|| {
+        (is_guess && self.rows >= MASS_RESTRICTION_WARNING_ROWS_MIN && count > self.rows / 2).then(|| {
             let what = format!("would restrict {count} of {} users", self.rows);
             AmbiguousField::from_guess(&entry.name, &what, &entry.meaning.name(), "if that is right")
         })
@@ -239,11 +239,11 @@ impl MappingStats {
 
     /// The entries of the mapping file, each with the reason why it needs a decision. Nested fields
     /// whose names are hidden are reported under their column.
-    fn visible_entries(&self) -> impl Iterator<Item = (&FieldStats, Option<String>)> {
+    fn mapping_file_entries(&self) -> impl Iterator<Item = (&FieldStats, Option<String>)> {
         let hidden_in = |entry: &FieldStats| {
             entry.found_in.filter(|at| {
                 self.keys
-                    .path_before_hidden_key(&entry.name, self.entries[*at].name.len())
+                    .path_before_possibly_secret_key(&entry.name, self.entries[*at].name.len())
                     .is_some()
             })
         };
@@ -279,7 +279,7 @@ impl MappingStats {
     /// The columns that the drafted mapping file marks as undecided.
     pub fn undecided_columns(&self) -> Vec<&str> {
         let entries = self
-            .visible_entries()
+            .mapping_file_entries()
             .filter(|(_, ambiguity)| ambiguity.is_some());
         entries.map(|(entry, _)| entry.name.as_str()).collect()
     }
@@ -307,7 +307,7 @@ impl MappingStats {
             };
         }
         text += "\n[columns]\n";
-        for (entry, ambiguity) in self.visible_entries().filter(|(entry, _)| !entry.name.is_empty()) {
+        for (entry, ambiguity) in self.mapping_file_entries().filter(|(entry, _)| !entry.name.is_empty()) {
             let guess = entry.meaning.name();
             let (why, meaning) = match ambiguity {
                 Some(ambiguity) => (

@@ -6,7 +6,7 @@ use crate::table::Column;
 use crate::table::column::COLUMN_NAMES;
 
 /// The `--map` fields that are not columns of Holdfast's own tables, as listed in messages.
-const MAP_ONLY_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
+const MAP_OPTION_ONLY_FIELDS: &str = "ignore, restrictions.CODE, restriction_ends.CODE, deleted, active, active:VALUES, \
                            active_until, status, password_hash, password_salt, password_algorithm, \
                            password_iterations, password_parameters, totp_secret, totp_secret_hex, totp_digits, \
                            totp_period, totp_algorithm, recovery_codes, second_factor, second_factor_status, \
@@ -17,7 +17,7 @@ const TOTP_PARTS: [&str; 5] = ["secret", "secret_hex", "digits", "period", "algo
 
 /// The meaning of a column or field.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Meaning {
+pub(crate) enum FieldMeaning {
     /// A field of the account.
     Field(Column),
     /// The meaning is unknown. The values become the attribute with this name, unless they look
@@ -47,7 +47,7 @@ pub(crate) enum Meaning {
     Consents,
 }
 
-impl Meaning {
+impl FieldMeaning {
     /// Parses a field name of `--map`.
     pub(super) fn parse(field: &str) -> Result<Self, String> {
         let part = |prefix: &str, parts: &[&'static str]| {
@@ -55,27 +55,27 @@ impl Meaning {
             parts.iter().copied().find(|part| *part == name)
         };
         if let Some(setting) = part("password_", &password::HASH_SETTINGS) {
-            return Ok(Meaning::Password(setting));
+            return Ok(FieldMeaning::Password(setting));
         }
         if let Some(part) = part("totp_", &TOTP_PARTS) {
-            return Ok(Meaning::Totp(part));
+            return Ok(FieldMeaning::Totp(part));
         }
         if let Some(bar) = LoginBlock::parse(field) {
-            return bar.map(Meaning::LoginBlock);
+            return bar.map(FieldMeaning::LoginBlock);
         }
         Ok(match field {
-            "ignore" => Meaning::Ignore,
-            "last_login_time" => Meaning::LastLogin,
-            "identifiers" => Meaning::Identifiers,
-            "credentials" => Meaning::Credentials,
-            "consents" => Meaning::Consents,
-            "recovery_codes" => Meaning::RecoveryCodes,
-            "second_factor" => Meaning::SecondFactor,
-            "second_factor_status" => Meaning::FactorStatus,
-            "verified_emails" => Meaning::VerifiedList("email"),
-            "verified_phones" => Meaning::VerifiedList("phone"),
-            _ => Meaning::Field(Column::parse_exact(field).map_err(|_| {
-                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {MAP_ONLY_FIELDS}")
+            "ignore" => FieldMeaning::Ignore,
+            "last_login_time" => FieldMeaning::LastLogin,
+            "identifiers" => FieldMeaning::Identifiers,
+            "credentials" => FieldMeaning::Credentials,
+            "consents" => FieldMeaning::Consents,
+            "recovery_codes" => FieldMeaning::RecoveryCodes,
+            "second_factor" => FieldMeaning::SecondFactor,
+            "second_factor_status" => FieldMeaning::FactorStatus,
+            "verified_emails" => FieldMeaning::VerifiedList("email"),
+            "verified_phones" => FieldMeaning::VerifiedList("phone"),
+            _ => FieldMeaning::Field(Column::parse_exact(field).map_err(|_| {
+                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {MAP_OPTION_ONLY_FIELDS}")
             })?),
         })
     }
@@ -83,31 +83,31 @@ impl Meaning {
     /// The name, as `--map` takes it.
     pub(super) fn name(&self) -> String {
         match self {
-            Meaning::Field(column) => column.name(),
-            Meaning::Unknown(attribute) => format!("attributes.{attribute}"),
-            Meaning::Ignore => "ignore".to_owned(),
-            Meaning::LastLogin => "last_login_time".to_owned(),
-            Meaning::Identifiers => "identifiers".to_owned(),
-            Meaning::Credentials => "credentials".to_owned(),
-            Meaning::Consents => "consents".to_owned(),
-            Meaning::LoginBlock(bar) => bar.name(),
-            Meaning::Password(setting) => format!("password_{setting}"),
-            Meaning::Totp(part) => format!("totp_{part}"),
-            Meaning::RecoveryCodes => "recovery_codes".to_owned(),
-            Meaning::SecondFactor => "second_factor".to_owned(),
-            Meaning::FactorStatus => "second_factor_status".to_owned(),
-            Meaning::VerifiedList(kind) => format!("verified_{kind}s"),
+            FieldMeaning::Field(column) => column.name(),
+            FieldMeaning::Unknown(attribute) => format!("attributes.{attribute}"),
+            FieldMeaning::Ignore => "ignore".to_owned(),
+            FieldMeaning::LastLogin => "last_login_time".to_owned(),
+            FieldMeaning::Identifiers => "identifiers".to_owned(),
+            FieldMeaning::Credentials => "credentials".to_owned(),
+            FieldMeaning::Consents => "consents".to_owned(),
+            FieldMeaning::LoginBlock(bar) => bar.name(),
+            FieldMeaning::Password(setting) => format!("password_{setting}"),
+            FieldMeaning::Totp(part) => format!("totp_{part}"),
+            FieldMeaning::RecoveryCodes => "recovery_codes".to_owned(),
+            FieldMeaning::SecondFactor => "second_factor".to_owned(),
+            FieldMeaning::FactorStatus => "second_factor_status".to_owned(),
+            FieldMeaning::VerifiedList(kind) => format!("verified_{kind}s"),
         }
     }
 
     /// Whether a column with this meaning would overwrite the values of a column with the meaning
     /// `other`.
-    pub(super) fn collides_with(&self, other: &Meaning) -> bool {
+    pub(super) fn collides_with(&self, other: &FieldMeaning) -> bool {
         match (self, other) {
-            (Meaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,
+            (FieldMeaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,
             // Two columns for the same attribute collide even if their types differ.
-            (Meaning::Field(one), Meaning::Field(other)) => one.field() == other.field(),
-            (Meaning::Password(_) | Meaning::Totp(_) | Meaning::RecoveryCodes | Meaning::LastLogin, _) => {
+            (FieldMeaning::Field(one), FieldMeaning::Field(other)) => one.field() == other.field(),
+            (FieldMeaning::Password(_) | FieldMeaning::Totp(_) | FieldMeaning::RecoveryCodes | FieldMeaning::LastLogin, _) => {
                 self == other
             }
             _ => false,
@@ -117,8 +117,8 @@ impl Meaning {
     /// Whether losing this column's value would leave an account less protected.
     pub(super) fn is_security_relevant(&self) -> bool {
         match self {
-            Meaning::Field(column) => matches!(column, Column::State | Column::Restrictions),
-            Meaning::Unknown(_) | Meaning::Ignore | Meaning::VerifiedList(_) | Meaning::LastLogin => false,
+            FieldMeaning::Field(column) => matches!(column, Column::State | Column::Restrictions),
+            FieldMeaning::Unknown(_) | FieldMeaning::Ignore | FieldMeaning::VerifiedList(_) | FieldMeaning::LastLogin => false,
             _ => true,
         }
     }
@@ -130,9 +130,9 @@ mod tests {
 
     #[test]
     fn every_field_of_the_message_has_its_meaning() {
-        let fields = MAP_ONLY_FIELDS.replace(" and ", ", ").to_lowercase();
+        let fields = MAP_OPTION_ONLY_FIELDS.replace(" and ", ", ").to_lowercase();
         for field in fields.split(", ") {
-            assert_eq!(Meaning::parse(field).unwrap().name(), field);
+            assert_eq!(FieldMeaning::parse(field).unwrap().name(), field);
         }
     }
 }

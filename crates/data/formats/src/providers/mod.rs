@@ -2,11 +2,11 @@
 //! and tables of any program.
 //!
 //! Each service has a file that takes the `Fields` of a user and builds an `AccountDraft` of an
-//! account. A `Layout` does the same for the rows of any other table, whose columns get their
-//! meaning from the user's [`Mapping`], from a known [`Program`] or from their names. [`ExtraData`]
-//! has the user's other data, such as credentials.
+//! account. A `TableLayout` does the same for the rows of any other table, whose columns get their
+//! meaning from the user's [`Mapping`], from a known [`SourceProgram`] or from their names.
+//! [`ExtraRecordData`] has the user's other data, such as credentials.
 //!
-//! [`JsonLayout`] reads any JSON as such a table, and [`View`] the rows of a database. A
+//! [`JsonLayout`] reads any JSON as such a table, and [`SqlViewLayout`] the rows of a database. A
 //! [`MappingStats`] drafts a mapping file. Once a person has confirmed that, nothing is guessed.
 //!
 //! Imports fail closed. A field that may stop a login or hold a credential is understood, or it is
@@ -44,20 +44,20 @@ use self::draft::AccountDraft;
 use self::fields::Fields;
 use crate::Error;
 use crate::json::{self, AccountJson};
-use crate::table::cell::Content;
+use crate::table::cell::ContentKind;
 
 pub use self::credential::Credential;
 pub use self::layout::ColumnMeanings;
-pub(crate) use self::layout::Layout;
-pub use self::left_out::{ExtraData, Remark, RemarkCounts, RemarkTally};
+pub(crate) use self::layout::TableLayout;
+pub use self::left_out::{ExtraRecordData, Remark, RemarkCounts, RemarkTally};
 pub(crate) use self::mapping::MAPPED_COLUMNS_MAX;
 pub use self::mapping::Mapping;
 pub use self::mapping_stats::MappingStats;
 pub use self::objects::JsonLayout;
-pub(crate) use self::objects::{JsonPaths, USERS_IN_HINT};
-pub use self::programs::{PROGRAMS, Program};
+pub(crate) use self::objects::{JsonPaths, USERS_IN_OPTION_HINT};
+pub use self::programs::{PROGRAMS, SourceProgram};
 pub use self::suspect::AmbiguousField;
-pub use self::view::{ConvertedSourceRow, View};
+pub use self::view::{ConvertedSourceRow, SqlViewLayout};
 
 /// The program that wrote a file.
 #[derive(Debug, Clone, Default)]
@@ -184,7 +184,7 @@ impl Service {
         self,
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
-    ) -> Result<(AccountJson, ExtraData), String> {
+    ) -> Result<(AccountJson, ExtraRecordData), String> {
         let mut draft = AccountDraft::new(mapping.clone());
         self.read_into_draft(&mut draft, fields)
             .map_err(|why| json::field_error(&why))?;
@@ -213,11 +213,11 @@ impl Service {
     /// Like [`Service::convert_to_account`], for a JSON object from a file. A realm that was
     /// exported without its users, or an error that was saved instead of an export, must not become
     /// an account.
-    pub(crate) fn convert_user(
+    pub(crate) fn check_and_convert_user(
         self,
         fields: Map<String, Value>,
         mapping: &Arc<Mapping>,
-    ) -> Result<(AccountJson, ExtraData), String> {
+    ) -> Result<(AccountJson, ExtraRecordData), String> {
         let (account, rest) = self.convert_to_account(fields, mapping)?;
         if account.account_id.is_empty() && account.identifiers.is_empty() {
             let why = "this is not a user, because it has neither an id nor an email address, phone number or \
@@ -228,7 +228,7 @@ impl Service {
     }
 
     /// Refuses a file if its fields show that another program wrote it.
-    pub(crate) fn check_origin(self, file: &str, fields: &[String]) -> Result<(), Error> {
+    pub(crate) fn check_file_is_from_service(self, file: &str, fields: &[String]) -> Result<(), Error> {
         if fields.iter().any(|field| field == "account_id") {
             let what = format!("{file} has the format of Holdfast, not of {}", self.name());
             return Err(Error::invalid(what).hint("leave out --from"));
@@ -273,12 +273,12 @@ pub(crate) fn is_service_field(name: &str) -> bool {
 }
 
 /// Whether a provider's field holds ids or free text, for the check of spreadsheet damage.
-pub(crate) fn field_content_kind(name: &str) -> Content {
+pub(crate) fn field_content_kind(name: &str) -> ContentKind {
     let name = names::normalize(name);
     // A user's ID at an external identity provider is in a column such as `google.com/rawId`.
     match ID_FIELDS.contains(&name.as_str()) || name.ends_with("/rawid") {
-        true => Content::Ids,
-        false => Content::Text,
+        true => ContentKind::Ids,
+        false => ContentKind::Text,
     }
 }
 
@@ -319,7 +319,7 @@ mod tests {
 
     /// The account as JSON, and a list of the fields that were left out, the kinds of the
     /// credentials, the lost ones and the doubts.
-    pub(super) fn describe_result((mut account, mut rest): (AccountJson, ExtraData)) -> (Value, Vec<String>) {
+    pub(super) fn describe_result((mut account, mut rest): (AccountJson, ExtraRecordData)) -> (Value, Vec<String>) {
         rest.store_create_time(&mut account, ServerFields::State);
         let left_out = rest.remarks.iter().filter(|one| one.example.is_some());
         let mut besides: Vec<String> = left_out.map(|one| one.field.clone()).collect();
@@ -353,7 +353,7 @@ mod tests {
         ] {
             let fields = fields(names);
             for (other, _) in SERVICE_SIGNATURES {
-                let checked = other.check_origin("f", &fields);
+                let checked = other.check_file_is_from_service("f", &fields);
                 assert_eq!(checked.is_ok(), other == service, "{names:?}");
                 if let Err(failure) = checked {
                     let hint = failure.hint.unwrap();
@@ -363,11 +363,11 @@ mod tests {
         }
         assert!(
             Service::Auth0
-                .check_origin("f", &fields(&["email", "name"]))
+                .check_file_is_from_service("f", &fields(&["email", "name"]))
                 .is_ok()
         );
         let own = fields(&["account_id", "identifiers"]);
-        let refused = Service::Auth0.check_origin("f", &own).unwrap_err();
+        let refused = Service::Auth0.check_file_is_from_service("f", &own).unwrap_err();
         assert!(refused.message.contains("the format of Holdfast"));
         assert_eq!(detect_service(&own), None);
         assert_eq!(

@@ -51,13 +51,13 @@ pub(super) fn to_attribute_name(name: &str) -> String {
     let spelled = to_snake_case(name);
     match is_latin && is_attribute_name(&spelled) {
         true => spelled,
-        false => suffixed_attribute_name(name),
+        false => attribute_name_with_hash_suffix(name),
     }
 }
 
 /// Like [`to_attribute_name`], with a suffix that tells names with the same spelling apart. It
 /// depends only on the name, so that the field becomes the same attribute for every user.
-pub(super) fn suffixed_attribute_name(name: &str) -> String {
+pub(super) fn attribute_name_with_hash_suffix(name: &str) -> String {
     let suffix = &blake3::hash(name.as_bytes()).to_hex()[..4];
     let mut spelled = to_snake_case(name);
     spelled.truncate(NAME_BYTES_MAX - suffix.len() - 1);

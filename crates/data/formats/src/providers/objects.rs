@@ -10,30 +10,30 @@ use std::sync::Once;
 
 use serde_json::{Map, Value};
 
-use super::keys::{CATCH_ALL_SUFFIX, KeyCounts};
-use super::layout::Layout;
-use super::left_out::ExtraData;
+use super::keys::{CATCH_ALL_COLUMN_SUFFIX, RowCountsByJsonKey};
+use super::layout::TableLayout;
+use super::left_out::ExtraRecordData;
 use super::mapping::{MAPPED_COLUMNS_MAX, Mapping, is_nested_in};
-use super::meaning::Meaning;
+use super::meaning::FieldMeaning;
 use super::suspect::{self, AmbiguousField};
 use super::{fields, names};
 use crate::json::AccountJson;
 
 /// The hint for a file whose only object is not a user, but contains the users.
-pub(crate) const USERS_IN_HINT: &str = "if the users are in a list inside it, name that with --users-in";
+pub(crate) const USERS_IN_OPTION_HINT: &str = "if the users are in a list inside it, name that with --users-in";
 
 /// The JSON paths in a file's objects, treated as columns, with their meanings.
 #[derive(Debug)]
 pub struct JsonLayout {
-    pub(crate) layout: Layout,
+    pub(crate) layout: TableLayout,
     /// The columns, keyed by their JSON path in lower case.
-    columns: HashMap<String, PathColumn>,
+    columns: HashMap<String, JsonPathColumn>,
     /// The paths that are columns or lead to one, in lower case.
     named: HashSet<String>,
 }
 
 #[derive(Debug)]
-struct PathColumn {
+struct JsonPathColumn {
     at: usize,
     /// Whether the column is ignored. Paths inside it can then be columns, too.
     is_ignored: bool,
@@ -42,7 +42,7 @@ struct PathColumn {
 
 /// The values of a JSON object, arranged by column.
 #[derive(Default)]
-struct ObjectRow {
+struct FlattenedObject {
     values: Vec<Value>,
     /// The paths that are not columns, each with whether it has a value.
     unknown: Vec<(String, bool)>,
@@ -58,7 +58,7 @@ pub(crate) struct JsonPaths {
     /// Keyed by the path in lower case: the path, the length of its first key, and whether it ever
     /// has a value.
     all: BTreeMap<String, (String, usize, bool)>,
-    keys: KeyCounts,
+    keys: RowCountsByJsonKey,
     rows: u64,
 }
 
@@ -80,11 +80,11 @@ impl JsonPaths {
 
     /// The paths, cut off before any key that may be a secret, each with whether it ever has a
     /// value.
-    fn visible_paths(&self) -> Vec<(String, bool)> {
+    fn paths_without_secret_keys(&self) -> Vec<(String, bool)> {
         let mut shown = BTreeMap::new();
         for (path, start, has_value) in self.all.values() {
-            let outer = self.keys.path_before_hidden_key(path, *start);
-            let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{CATCH_ALL_SUFFIX}"));
+            let outer = self.keys.path_before_possibly_secret_key(path, *start);
+            let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{CATCH_ALL_COLUMN_SUFFIX}"));
             shown.entry(path.to_lowercase()).or_insert((path, false)).1 |= *has_value;
         }
         shown.into_values().collect()
@@ -94,7 +94,7 @@ impl JsonPaths {
 impl JsonLayout {
     /// Builds a layout whose columns are the JSON paths in `mapping` and those `found` in the file.
     pub(crate) fn new(mapping: &Mapping, found: &JsonPaths) -> Self {
-        let found = found.visible_paths();
+        let found = found.paths_without_secret_keys();
         // Drop a path that is always empty but has nested paths. Programs write `null` or `[]` for
         // some users where others have an object or a list.
         let all = || {
@@ -111,7 +111,7 @@ impl JsonLayout {
             .columns()
             .chain(found.map(|(path, _)| path.as_str()))
             .collect();
-        let is_ignored = |path: &str| mapping.assigned_meaning(path) == Some(&Meaning::Ignore);
+        let is_ignored = |path: &str| mapping.assigned_meaning(path) == Some(&FieldMeaning::Ignore);
         let is_column = |path: &&str| {
             !all.iter()
                 .any(|outer| is_nested_in(path, outer) && !is_ignored(outer))
@@ -123,7 +123,7 @@ impl JsonLayout {
         let place = |(at, path): (usize, &String)| {
             (
                 path.to_lowercase(),
-                PathColumn {
+                JsonPathColumn {
                     at,
                     is_ignored: is_ignored(path),
                     met: Once::new(),
@@ -141,7 +141,7 @@ impl JsonLayout {
         JsonLayout {
             named,
             columns: paths.iter().enumerate().map(place).collect(),
-            layout: Layout::new(mapping, &paths),
+            layout: TableLayout::new(mapping, &paths),
         }
     }
 
@@ -149,7 +149,7 @@ impl JsonLayout {
     pub(crate) fn convert_to_account(
         &self,
         object: Map<String, Value>,
-    ) -> Result<(AccountJson, ExtraData), String> {
+    ) -> Result<(AccountJson, ExtraRecordData), String> {
         let row = self.to_row(object);
         let unknown = row.unknown.iter().filter(|(_, has_value)| *has_value);
         let ambiguity = |(path, _): &(String, bool)| {
@@ -159,9 +159,9 @@ impl JsonLayout {
         if !ambiguous_fields.is_empty() {
             return Ok((
                 AccountJson::default(),
-                ExtraData {
+                ExtraRecordData {
                     ambiguous_fields,
-                    ..ExtraData::default()
+                    ..ExtraRecordData::default()
                 },
             ));
         }
@@ -171,7 +171,7 @@ impl JsonLayout {
         let (account, rest) = self.layout.convert_values(row.values)?;
         if account.account_id.is_empty() && account.identifiers.is_empty() {
             return Err(format!(
-                "this object has neither an id nor an identifier; give a path that meaning, or {USERS_IN_HINT}"
+                "this object has neither an id nor an identifier; give a path that meaning, or {USERS_IN_OPTION_HINT}"
             ));
         }
         Ok((account, rest))
@@ -182,10 +182,10 @@ impl JsonLayout {
         fields::scalar_text(&self.to_row(object).values[self.layout.id_column()?])
     }
 
-    fn to_row(&self, object: Map<String, Value>) -> ObjectRow {
-        let mut row = ObjectRow {
+    fn to_row(&self, object: Map<String, Value>) -> FlattenedObject {
+        let mut row = FlattenedObject {
             values: vec![Value::Null; self.columns.len()],
-            ..ObjectRow::default()
+            ..FlattenedObject::default()
         };
         for (name, value) in object {
             let start = name.len();
@@ -195,9 +195,9 @@ impl JsonLayout {
         row
     }
 
-    fn flatten_into(&self, row: &mut ObjectRow, path: String, value: Value, mut is_ignored: bool) {
+    fn flatten_into(&self, row: &mut FlattenedObject, path: String, value: Value, mut is_ignored: bool) {
         let value = unwrap_mongo_value(value);
-        let others = value.is_object().then(|| format!("{path}{CATCH_ALL_SUFFIX}"));
+        let others = value.is_object().then(|| format!("{path}{CATCH_ALL_COLUMN_SUFFIX}"));
         let others = others.filter(|others| self.columns.contains_key(&others.to_lowercase()));
         let has_paths = match &value {
             _ if others.is_some() => true,
@@ -244,7 +244,7 @@ impl JsonLayout {
             Value::Array(list) if has_paths => {
                 let mut labels = BTreeSet::new();
                 for (at, value) in list.into_iter().enumerate() {
-                    let label = self.entry_label(&path, at, &value);
+                    let label = self.list_entry_label(&path, at, &value);
                     let label = label.filter(|label| labels.insert(label.to_lowercase()));
                     let label = label.unwrap_or_else(|| at.to_string());
                     self.flatten_into(row, format!("{path}[{label}]"), value, is_ignored);
@@ -256,18 +256,18 @@ impl JsonLayout {
     }
 
     /// The label that replaces an entry's index in the list at `path`, as in `identities[google]`.
-    fn entry_label(&self, path: &str, at: usize, entry: &Value) -> Option<String> {
+    fn list_entry_label(&self, path: &str, at: usize, entry: &Value) -> Option<String> {
         let is_named = |label: &String| self.named.contains(&format!("{path}[{label}]").to_lowercase());
         let choice = |(key, value): (&String, &Value)| Some(format!("{key}={}", fields::scalar_text(value)?));
         let chosen = entry.as_object()?.iter().filter_map(choice).find(is_named);
         // Keep the index if the mapping names this entry by its index and not by its sign-in type.
-        let guessed = || sign_in_type(entry).filter(|label| is_named(label) || !is_named(&at.to_string()));
-        chosen.or_else(|| known_provider(entry)).or_else(guessed)
+        let guessed = || entra_identity_label(entry).filter(|label| is_named(label) || !is_named(&at.to_string()));
+        chosen.or_else(|| known_identity_provider(entry)).or_else(guessed)
     }
 }
 
 /// The well-known identity provider, such as Google, that a list entry refers to.
-fn known_provider(entry: &Value) -> Option<String> {
+fn known_identity_provider(entry: &Value) -> Option<String> {
     let name = ["provider", "providerId"]
         .iter()
         .find_map(|key| entry[key].as_str())?;
@@ -276,7 +276,7 @@ fn known_provider(entry: &Value) -> Option<String> {
 }
 
 /// The path label of a Microsoft Entra identity: its sign-in type, or its well-known provider.
-fn sign_in_type(entry: &Value) -> Option<String> {
+fn entra_identity_label(entry: &Value) -> Option<String> {
     let kind = entry["signInType"]
         .as_str()
         .filter(|kind| names::looks_like_field_name(kind))?;

@@ -158,7 +158,7 @@ impl HashParts {
                 if own_algorithm.is_empty() && self.is_plain_digest() {
                     self.0.remove("encoding");
                 }
-                self.wrap_complete_hash(hash::strip_scheme_label(&text))
+                self.convert_self_describing_hash(hash::strip_scheme_label(&text))
             }
             Reading::Part(form) => {
                 invalid_hash(format!("is not a whole {form} hash; it may have been cut off"))
@@ -215,7 +215,7 @@ impl HashParts {
     /// Builds the stored form of a hash string that names its own algorithm. If the password was
     /// salted or re-encoded before hashing, the result is a `$wrapped$` PHC string that records
     /// those steps.
-    fn wrap_complete_hash(mut self, whole: &str) -> Result<String, HashError> {
+    fn convert_self_describing_hash(mut self, whole: &str) -> Result<String, HashError> {
         // Drop a separate salt that the hash string already contains. Some programs store it twice.
         if self
             .get("salt")
@@ -234,7 +234,7 @@ impl HashParts {
             }
             _ => {}
         }
-        let settings = self.preprocessing_settings()?;
+        let settings = self.salt_and_encoding_settings()?;
         Ok(match settings.is_empty() {
             true => whole.to_owned(),
             false => format_phc("wrapped", &settings, &self.salt()?, whole.as_bytes()),
@@ -326,7 +326,7 @@ impl HashParts {
         {
             return invalid_hash("is an iterated digest, which each program computes in its own way");
         }
-        let mut settings = self.preprocessing_settings()?;
+        let mut settings = self.salt_and_encoding_settings()?;
         let mut scheme = name.to_owned();
         if is_hmac {
             let key = self.decode_setting("key", "key_encoding", "key_encoding=utf8, hex or base64")?;
@@ -338,7 +338,7 @@ impl HashParts {
     }
 
     /// The settings that say how the password is salted and encoded before it is hashed.
-    fn preprocessing_settings(&self) -> Result<Vec<String>, HashError> {
+    fn salt_and_encoding_settings(&self) -> Result<Vec<String>, HashError> {
         let mut settings = Vec::new();
         if self.get("salt").is_some() {
             let ask = "salt_position=prefix or suffix";

@@ -7,7 +7,7 @@ use super::names::normalize;
 
 /// A program whose table of users is known.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Program {
+pub struct SourceProgram {
     /// The program's name after `--from`.
     pub name: &'static str,
     /// What the user must export from the program, as shown in `--help`.
@@ -22,7 +22,7 @@ pub struct Program {
     pub(super) omits_plus: bool,
 }
 
-const PROGRAM_DEFAULTS: Program = Program {
+const PROGRAM_DEFAULTS: SourceProgram = SourceProgram {
     name: "",
     about: "",
     marks: &[],
@@ -32,8 +32,8 @@ const PROGRAM_DEFAULTS: Program = Program {
 };
 
 /// All known programs.
-pub static PROGRAMS: [Program; 7] = [
-    Program {
+pub static PROGRAMS: [SourceProgram; 7] = [
+    SourceProgram {
         name: "aspnet",
         about: "ASP.NET Identity: the table AspNetUsers",
         marks: &[&["NormalizedUserName"], &["SecurityStamp", "LockoutEnabled"]],
@@ -46,7 +46,7 @@ pub static PROGRAMS: [Program; 7] = [
         ],
         ..PROGRAM_DEFAULTS
     },
-    Program {
+    SourceProgram {
         name: "clerk",
         about: "Clerk: the dashboard's export of users",
         marks: &[&["primary_email_address", "verified_email_addresses"]],
@@ -58,7 +58,7 @@ pub static PROGRAMS: [Program; 7] = [
         ],
         ..PROGRAM_DEFAULTS
     },
-    Program {
+    SourceProgram {
         name: "devise",
         about: "Devise (Rails): the table users",
         marks: &[&["encrypted_password", "reset_password_token"]],
@@ -68,7 +68,7 @@ pub static PROGRAMS: [Program; 7] = [
         ],
         ..PROGRAM_DEFAULTS
     },
-    Program {
+    SourceProgram {
         name: "django",
         about: "Django: the table auth_user",
         marks: &[&["is_superuser", "date_joined"]],
@@ -77,7 +77,7 @@ pub static PROGRAMS: [Program; 7] = [
         hash: &[("algorithm", "md5")],
         ..PROGRAM_DEFAULTS
     },
-    Program {
+    SourceProgram {
         name: "okta",
         about: "Okta: a table of users",
         marks: &[&["login", "secondEmail"], &["profile.login"], &["user.login"]],
@@ -100,7 +100,7 @@ pub static PROGRAMS: [Program; 7] = [
         ],
         ..PROGRAM_DEFAULTS
     },
-    Program {
+    SourceProgram {
         name: "supabase",
         about: "Supabase: the table auth.users",
         marks: &[&["aud", "encrypted_password"], &["raw_user_meta_data"]],
@@ -112,7 +112,7 @@ pub static PROGRAMS: [Program; 7] = [
         omits_plus: true,
         ..PROGRAM_DEFAULTS
     },
-    Program {
+    SourceProgram {
         name: "wordpress",
         about: "WordPress: the table wp_users",
         marks: &[
@@ -130,9 +130,9 @@ pub static PROGRAMS: [Program; 7] = [
     },
 ];
 
-impl Program {
+impl SourceProgram {
     /// The program whose table has these columns.
-    pub(super) fn detect(names: &[String]) -> Option<&'static Program> {
+    pub(super) fn detect(names: &[String]) -> Option<&'static SourceProgram> {
         PROGRAMS.iter().find(|program| program.matches_columns(names))
     }
 
@@ -153,7 +153,7 @@ impl Program {
 
 #[cfg(test)]
 mod tests {
-    use super::super::meaning::Meaning;
+    use super::super::meaning::FieldMeaning;
     use super::super::password::HashParts;
     use super::*;
 
@@ -161,7 +161,7 @@ mod tests {
     fn every_program_names_fields_and_settings_that_exist() {
         for program in &PROGRAMS {
             for (field, _) in program.columns {
-                assert!(Meaning::parse(field).is_ok(), "{}: {field}", program.name);
+                assert!(FieldMeaning::parse(field).is_ok(), "{}: {field}", program.name);
             }
             for (setting, value) in program.hash {
                 assert_eq!(HashParts::default().set_by_name(setting, value), Ok(()));

@@ -12,7 +12,7 @@ use holdfast_accounts::hash::{self, Reading};
 use regex::Regex;
 
 use super::login_block::{self, LoginBlock, LoginEffect};
-use super::meaning::Meaning;
+use super::meaning::FieldMeaning;
 use super::{guess, names};
 use crate::binary;
 use crate::table::{Column, cell};
@@ -95,7 +95,7 @@ static SECRET_VALUE_PATTERN: LazyLock<Regex> = LazyLock::new(|| {
 struct FieldNameHints {
     signs: Vec<NameHint>,
     /// The meaning that would be guessed for a column named like the last part of the field's path.
-    guessed: Option<Meaning>,
+    guessed: Option<FieldMeaning>,
     /// Whether this is a top-level field.
     is_column: bool,
 }
@@ -124,7 +124,7 @@ impl FieldNameHints {
         let guessed = guess::meaning_from_name(last).filter(|guessed| match guessed {
             // Deep inside metadata, `enabled` and `status` are not about the account:
             // `settings.mail.enabled`.
-            Meaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => name.matches('.').count() < 2,
+            FieldMeaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => name.matches('.').count() < 2,
             _ => true,
         });
         FieldNameHints {
@@ -157,9 +157,9 @@ impl FieldNameHints {
                 || (self.is_column && ["active", "enabled"].contains(&text.to_lowercase().as_str()))
         };
         match &self.guessed {
-            Some(Meaning::LoginBlock(bar)) => bar.effect(text) != Ok(LoginEffect::None),
+            Some(FieldMeaning::LoginBlock(bar)) => bar.effect(text) != Ok(LoginEffect::None),
             _ if self.has(NameHint::BlockingFlag) => !login_block::is_negation(text),
-            Some(Meaning::Field(Column::State)) if is_of_account() => true,
+            Some(FieldMeaning::Field(Column::State)) if is_of_account() => true,
             _ if self.has(NameHint::Status) && (is_closed(text) || words(text).any(is_closed)) => true,
             _ if self.has(NameHint::AllowingFlag) && cell::parse_bool(text) == Ok(false) => {
                 !self.has(NameHint::SecretMetadata)
@@ -183,7 +183,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 
 /// What a value of unknown meaning may be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Suspicion {
+pub(crate) enum SuspectedContent {
     /// A secret that is not needed to log in, such as an API token.
     Secret,
     Random,
@@ -199,7 +199,7 @@ pub(crate) enum Suspicion {
 
 /// Classifies a field by its name and value, for example as a possible secret. `None` if it is
 /// harmless.
-pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
+pub(super) fn classify_field(name: &str, text: &str) -> Option<SuspectedContent> {
     let traits = FieldNameHints::cached(name);
     let says_no = login_block::is_negation(text);
     let is_hash = matches!(hash::read(text), Reading::Whole(_) | Reading::Unlisted);
@@ -211,42 +211,42 @@ pub(super) fn classify_field(name: &str, text: &str) -> Option<Suspicion> {
         (is_unexplained && (is_app_secret || looks_random(text))) || (is_open && is_base32(text))
     };
     Some(match traits.guessed {
-        _ if text.starts_with("otpauth://") => Suspicion::Totp,
-        Some(Meaning::Totp("secret")) if is_app_secret => Suspicion::Totp,
-        Some(Meaning::RecoveryCodes) if !is_flag_or_time => Suspicion::RecoveryCodes,
+        _ if text.starts_with("otpauth://") => SuspectedContent::Totp,
+        Some(FieldMeaning::Totp("secret")) if is_app_secret => SuspectedContent::Totp,
+        Some(FieldMeaning::RecoveryCodes) if !is_flag_or_time => SuspectedContent::RecoveryCodes,
         _ if traits.has(NameHint::Factor) && says_no => return None,
-        _ if traits.has(NameHint::Factor) => Suspicion::Factor,
-        _ if is_hash && traits.has(NameHint::Token) => Suspicion::Secret,
-        _ if is_hash => Suspicion::Password,
-        _ if text == "nologin" && !traits.has(NameHint::Person) => Suspicion::LoginBlock,
-        _ if may_be_app_secret() => Suspicion::TotpLikeValue,
+        _ if traits.has(NameHint::Factor) => SuspectedContent::Factor,
+        _ if is_hash && traits.has(NameHint::Token) => SuspectedContent::Secret,
+        _ if is_hash => SuspectedContent::Password,
+        _ if text == "nologin" && !traits.has(NameHint::Person) => SuspectedContent::LoginBlock,
+        _ if may_be_app_secret() => SuspectedContent::TotpLikeValue,
         _ if traits.is_secret() && !is_flag_or_time => {
             match traits.has(NameHint::Password) && !traits.has(NameHint::Token) {
-                true => Suspicion::Password,
-                false => Suspicion::Secret,
+                true => SuspectedContent::Password,
+                false => SuspectedContent::Secret,
             }
         }
         // A number in a field named like a secret may be a one-time code, so it counts as secret,
         // although it may be only a timestamp.
-        _ if traits.is_secret() && text.len() > 1 && text.parse::<u64>().is_ok() => Suspicion::Secret,
-        _ if SECRET_VALUE_PATTERN.is_match(text) => Suspicion::Secret,
-        _ if traits.may_block_login(text) => Suspicion::LoginBlock,
-        _ if !traits.has(NameHint::Reference) && looks_random(text) => Suspicion::Random,
+        _ if traits.is_secret() && text.len() > 1 && text.parse::<u64>().is_ok() => SuspectedContent::Secret,
+        _ if SECRET_VALUE_PATTERN.is_match(text) => SuspectedContent::Secret,
+        _ if traits.may_block_login(text) => SuspectedContent::LoginBlock,
+        _ if !traits.has(NameHint::Reference) && looks_random(text) => SuspectedContent::Random,
         _ => return None,
     })
 }
 
 /// Classifies a field by its name alone, for example as a possible secret.
-pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
+pub(super) fn classify_name(name: &str) -> Option<SuspectedContent> {
     let traits = FieldNameHints::cached(name);
     Some(match traits.guessed {
-        _ if traits.has(NameHint::Factor) => Suspicion::Factor,
-        _ if traits.is_secret() => Suspicion::Secret,
-        Some(Meaning::LoginBlock(_)) => Suspicion::LoginBlock,
+        _ if traits.has(NameHint::Factor) => SuspectedContent::Factor,
+        _ if traits.is_secret() => SuspectedContent::Secret,
+        Some(FieldMeaning::LoginBlock(_)) => SuspectedContent::LoginBlock,
         _ if traits.has(NameHint::BlockingFlag)
             || (traits.has(NameHint::AllowingFlag) && !traits.has(NameHint::SecretMetadata)) =>
         {
-            Suspicion::LoginBlock
+            SuspectedContent::LoginBlock
         }
         _ => return None,
     })
@@ -254,8 +254,8 @@ pub(super) fn classify_name(name: &str) -> Option<Suspicion> {
 
 /// Whether the keys of an object with this name may be secrets, as in a set of recovery codes.
 pub(super) fn may_have_secret_keys(name: &str) -> bool {
-    matches!(classify_name(name), Some(Suspicion::Secret | Suspicion::Factor))
-        || FieldNameHints::cached(name).guessed == Some(Meaning::RecoveryCodes)
+    matches!(classify_name(name), Some(SuspectedContent::Secret | SuspectedContent::Factor))
+        || FieldNameHints::cached(name).guessed == Some(FieldMeaning::RecoveryCodes)
 }
 
 /// Whether a field with this name contains a secret. Longer names such as `old_password` count too.
@@ -264,7 +264,7 @@ pub(super) fn is_secret(name: &str) -> bool {
 }
 
 /// Whether a list or object with this name is suspicious even if each value inside it is harmless.
-pub(super) fn is_suspicious_container(name: &str) -> bool {
+pub(super) fn is_suspicious_list_or_object(name: &str) -> bool {
     let traits = FieldNameHints::cached(name);
     traits.is_secret()
         || traits
@@ -355,17 +355,17 @@ impl AmbiguousField {
 
     /// Reports a field whose guessed meaning is right only under `condition`.
     pub(super) fn from_guess(field: &str, what: &str, guess: &str, condition: &str) -> AmbiguousField {
-        AmbiguousField::with_options(
+        AmbiguousField::with_suggested_options(
             field,
             what,
             &format!("{} {condition}", format_map_option(guess, field)),
         )
     }
 
-    pub(super) fn from_suspicion(field: &str, suspicion: Suspicion) -> AmbiguousField {
+    pub(super) fn from_suspicion(field: &str, suspicion: SuspectedContent) -> AmbiguousField {
         let map = |meaning: &str| format_map_option(meaning, field);
         let (what, ways) = match suspicion {
-            Suspicion::LoginBlock => (
+            SuspectedContent::LoginBlock => (
                 "may stop a login",
                 format!(
                     "{} if true or a time bars it, {} if a bar ends at this time, {} if access ends at this time, {} for words such as active and suspended, {} to name the values that allow it",
@@ -376,7 +376,7 @@ impl AmbiguousField {
                     map("active:VALUE,VALUE")
                 ),
             ),
-            Suspicion::Totp | Suspicion::TotpLikeValue | Suspicion::RecoveryCodes | Suspicion::Factor => (
+            SuspectedContent::Totp | SuspectedContent::TotpLikeValue | SuspectedContent::RecoveryCodes | SuspectedContent::Factor => (
                 "may be a second factor",
                 format!(
                     "{} if it is an authenticator app's secret, {} if it shows that the user has one",
@@ -384,11 +384,11 @@ impl AmbiguousField {
                     map("second_factor")
                 ),
             ),
-            Suspicion::Password => (
+            SuspectedContent::Password => (
                 "may be the password",
                 format!("{} if it is", map("password_hash")),
             ),
-            Suspicion::Secret | Suspicion::Random => (
+            SuspectedContent::Secret | SuspectedContent::Random => (
                 "may be a secret",
                 format!(
                     "{} or {} if it is one of these",
@@ -397,10 +397,10 @@ impl AmbiguousField {
                 ),
             ),
         };
-        AmbiguousField::with_options(field, what, &ways)
+        AmbiguousField::with_suggested_options(field, what, &ways)
     }
 
-    fn with_options(field: &str, what: &str, ways: &str) -> AmbiguousField {
+    fn with_suggested_options(field: &str, what: &str, ways: &str) -> AmbiguousField {
         let keep = format_map_option(&format!("attributes.{}", names::to_attribute_name(field)), field);
         let ignore = format_map_option("ignore", field);
         AmbiguousField::new(
@@ -417,7 +417,7 @@ fn format_map_option(meaning: &str, field: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::Suspicion::*;
+    use super::SuspectedContent::*;
     use super::*;
 
     const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";

@@ -7,18 +7,18 @@ use holdfast_types::{FieldViolation, Secret};
 use holdfast_wire::v1;
 use serde_json::Value;
 
-use super::layout::Layout;
-use super::left_out::{ExtraData, IGNORED_REASON};
+use super::layout::TableLayout;
+use super::left_out::{ExtraRecordData, IGNORED_REASON};
 use super::login_block::LoginBlock;
 use super::mapping::Mapping;
 use super::mapping_stats::{MappingStats, classify_value};
-use super::meaning::Meaning;
+use super::meaning::FieldMeaning;
 use crate::Error;
 use crate::json::{AccountJson, ServerFields};
 
 /// The columns of an SQL view, with their meanings.
 #[derive(Debug)]
-pub struct View(Layout);
+pub struct SqlViewLayout(TableLayout);
 
 /// A database row, converted to an import item for the modes MIRROR and COMPARE.
 #[derive(Debug, PartialEq)]
@@ -39,32 +39,32 @@ pub struct ConvertedSourceRow {
     pub claims: Vec<Vec<u8>>,
 }
 
-impl View {
+impl SqlViewLayout {
     /// A view with these columns, for a realm with these rules.
     ///
     /// # Errors
     /// If the mapping has other columns, or meanings that a mirror cannot follow.
     pub fn new(mapping: &Mapping, columns: &[String], rules: &v1::RealmConfig) -> Result<Self, Error> {
         let mut mapping = mapping.clone();
-        mapping.set_rules(rules);
+        mapping.set_realm_rules(rules);
         (mapping.mirrors, mapping.is_view) = (true, true);
         mapping.check_columns("the view", columns)?;
         for column in columns {
             mapping.mark_seen_and_get_meaning(column);
         }
-        let layout = Layout::new(&mapping, columns);
+        let layout = TableLayout::new(&mapping, columns);
         if mapping.is_confirmed && layout.id_column().is_none() {
             return Err(Error::invalid("no column of the mapping is the account_id"));
         }
         if mapping.columns().any(|column| {
-            mapping.assigned_meaning(column) == Some(&Meaning::LoginBlock(LoginBlock::ActiveUntil))
+            mapping.assigned_meaning(column) == Some(&FieldMeaning::LoginBlock(LoginBlock::ActiveUntil))
         }) {
             return Err(Error::invalid(
                 "a move cannot follow active_until, because no row changes when that time passes",
             )
             .hint("keep the time as an attribute that the login service checks, or let a job set a flag"));
         }
-        Ok(View(layout))
+        Ok(SqlViewLayout(layout))
     }
 
     /// The position of the column with the account's id.
@@ -85,7 +85,8 @@ impl View {
         self.0.mapping_stats()
     }
 
-    /// Like [`View::convert`], and adds the row to the column statistics in `mapping_stats`.
+    /// Like [`SqlViewLayout::convert`], and adds the row to the column statistics in
+    /// `mapping_stats`.
     pub fn convert_and_count(
         &self,
         mapping_stats: &mut MappingStats,
@@ -102,9 +103,9 @@ impl View {
     fn to_converted_row(
         &self,
         row: &[Option<&str>],
-        read: Result<(AccountJson, ExtraData), String>,
+        read: Result<(AccountJson, ExtraRecordData), String>,
     ) -> Result<ConvertedSourceRow, String> {
-        let (account, mut rest) = read.map_err(redact_value)?;
+        let (account, mut rest) = read.map_err(redact_value_in_error)?;
         if let Some(ambiguity) = rest.ambiguous_fields.first() {
             return Err(format!("{}: {}", ambiguity.field, ambiguity.what));
         }
@@ -121,7 +122,7 @@ impl View {
         }
         let item = rest
             .build_import_item(account, ServerFields::All, true)
-            .map_err(redact_value)?;
+            .map_err(redact_value_in_error)?;
         let (mut remarks, lost_credentials) = (Vec::new(), rest.lost.len());
         for remark in rest.remarks.iter().filter(|remark| remark.why != IGNORED_REASON) {
             let list = if remark.is_loss {
@@ -149,7 +150,7 @@ fn json_values(row: &[Option<&str>]) -> impl Iterator<Item = Value> {
 
 /// Removes the value between backticks from an error, because a live migration stores and logs its
 /// errors.
-fn redact_value(mut why: String) -> String {
+fn redact_value_in_error(mut why: String) -> String {
     if let Some((first, last)) = why.find('`').zip(why.rfind('`')) {
         why.replace_range(first..=last, "the value");
     }

@@ -6,7 +6,7 @@ use holdfast_accounts::hash::{self, Reading};
 
 /// Rejects the row that begins in `line`, if one of its later lines looks like a row itself.
 /// `columns` is the width of the table.
-pub(super) fn check_embedded_rows(
+pub(super) fn check_no_embedded_rows(
     row: &str,
     line: u64,
     cells: &[String],

@@ -24,45 +24,45 @@ pub(super) enum TextFormat {
     /// Multi-line JSON that follows other text. The number is the length of that text in bytes.
     ItemsAfterPreamble(usize),
     /// A table, with the number of bytes above its first row.
-    Table(usize, Table),
+    Table(usize, TableColumns),
     /// The format was not recognized.
     Unknown,
 }
 
 /// The columns of a table.
 #[derive(Debug, PartialEq)]
-pub(super) enum Table {
+pub(super) enum TableColumns {
     /// The columns are fields of accounts.
     Accounts(Header),
     /// The columns are fields of users, as another program names them.
     Users(ForeignTable),
 }
 
-impl Table {
+impl TableColumns {
     /// Reads a line as the first one of a table.
-    fn parse_header(line: &[u8], origin: &Origin) -> Option<Table> {
+    fn parse_header(line: &[u8], origin: &Origin) -> Option<TableColumns> {
         match origin {
-            Origin::Holdfast => Header::parse(line).map(Table::Accounts),
+            Origin::Holdfast => Header::parse(line).map(TableColumns::Accounts),
             Origin::Json(_) => None,
-            Origin::Table(mapping) => ForeignTable::parse_mapped_header(line, mapping).map(Table::Users),
+            Origin::Table(mapping) => ForeignTable::parse_mapped_header(line, mapping).map(TableColumns::Users),
             Origin::Service(service, mapping) => {
-                ForeignTable::parse_service_header(line, *service, mapping).map(Table::Users)
+                ForeignTable::parse_service_header(line, *service, mapping).map(TableColumns::Users)
             }
         }
     }
 
     pub(super) fn separator(&self) -> u8 {
         match self {
-            Table::Accounts(header) => header.separator,
-            Table::Users(rows) => rows.separator,
+            TableColumns::Accounts(header) => header.separator,
+            TableColumns::Users(rows) => rows.separator,
         }
     }
 
     /// Whether the first row names the columns.
     pub(super) fn has_header(&self) -> bool {
         match self {
-            Table::Accounts(_) => true,
-            Table::Users(rows) => rows.has_header,
+            TableColumns::Accounts(_) => true,
+            TableColumns::Users(rows) => rows.has_header,
         }
     }
 }
@@ -76,8 +76,8 @@ pub(super) fn detect_format(head: &[u8], all: bool, origin: &Origin) -> Option<T
     };
     match head[start] {
         b'[' => Some(TextFormat::Items),
-        b'{' => detect_object_format(&head[start..], all),
-        _ => detect_line_format(head, all, origin),
+        b'{' => detect_json_object_format(&head[start..], all),
+        _ => detect_format_from_leading_lines(head, all, origin),
     }
 }
 
@@ -89,7 +89,7 @@ fn is_blank(byte: u8) -> bool {
 /// The format of a text that begins with an object. If the object continues after the first line,
 /// it spans several lines. If another object follows on the same line, the objects are not
 /// separated by line ends.
-fn detect_object_format(head: &[u8], all: bool) -> Option<TextFormat> {
+fn detect_json_object_format(head: &[u8], all: bool) -> Option<TextFormat> {
     let line_end = head.iter().position(|byte| *byte == b'\n');
     let line = &head[..line_end.unwrap_or(head.len())];
     let mut values = serde_json::Deserializer::from_slice(line).into_iter::<IgnoredAny>();
@@ -140,7 +140,7 @@ fn is_multiline_json(head: &[u8], all: bool) -> Option<bool> {
 
 /// Detects the format of a text that does not begin with JSON: its first line is a header, a title
 /// above one, or an invalid line.
-fn detect_line_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFormat> {
+fn detect_format_from_leading_lines(head: &[u8], all: bool, origin: &Origin) -> Option<TextFormat> {
     let mut at = 0;
     let mut seen = 0;
     while at < head.len() {
@@ -159,7 +159,7 @@ fn detect_line_format(head: &[u8], all: bool, origin: &Origin) -> Option<TextFor
         if content.starts_with(b"{") {
             return Some(TextFormat::Lines);
         }
-        if let Some(table) = Table::parse_header(line, origin) {
+        if let Some(table) = TableColumns::parse_header(line, origin) {
             // Skip the lines above a header. If the table has no header, keep them, because they
             // may be the parts of a broken row.
             return Some(TextFormat::Table(if table.has_header() { at } else { 0 }, table));

@@ -7,16 +7,16 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
-use self::items::OpenContainer;
+use self::items::OpenJsonContainer;
 use self::parser::RecordContent;
 pub use self::parser::{Parser, UnparsedRecord};
-use super::form::{self, Table, TextFormat};
+use super::form::{self, TableColumns, TextFormat};
 use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::providers::{
-    self, ColumnMeanings, ExtraData, JsonLayout, JsonPaths, Layout, MAPPED_COLUMNS_MAX, Mapping,
-    MappingStats, Origin, Service, USERS_IN_HINT,
+    self, ColumnMeanings, ExtraRecordData, JsonLayout, JsonPaths, TableLayout, MAPPED_COLUMNS_MAX, Mapping,
+    MappingStats, Origin, Service, USERS_IN_OPTION_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
 use crate::text::split::{CsvRowSplitter, LineCounter, LineSplitter, RecordBytes, read_record};
@@ -37,7 +37,7 @@ pub struct Record {
     /// The account, or the error.
     pub account: Result<AccountJson, String>,
     /// What a record from another system has besides the account, such as credentials.
-    pub rest: ExtraData,
+    pub rest: ExtraRecordData,
 }
 
 /// The accounts in a text.
@@ -52,7 +52,7 @@ pub struct Records {
     /// Number of records found, if the text is not one record per line.
     items: u64,
     /// The arrays and objects that have not ended, outermost first.
-    open: Vec<OpenContainer>,
+    open: Vec<OpenJsonContainer>,
     /// The pagination fields of the latest object with a list of users.
     paging: users::PaginationFields,
 }
@@ -61,19 +61,19 @@ impl Records {
     /// Opens a file (`-`: standard input) and detects its format, for which it waits for the first
     /// line. `encoding` is used only if the text does not indicate its own.
     pub(crate) fn open(path: &Path, encoding: Option<NamedEncoding>) -> Result<Self, Error> {
-        Self::open_from(path, encoding, Origin::Holdfast)
+        Self::open_with_origin(path, encoding, Origin::Holdfast)
     }
 
     /// Opens a file that `origin` has written. If that is a service such as Auth0, waits for the
     /// first user, and refuses the file if its fields show that another program wrote it.
-    pub fn open_from(path: &Path, encoding: Option<NamedEncoding>, origin: Origin) -> Result<Self, Error> {
+    pub fn open_with_origin(path: &Path, encoding: Option<NamedEncoding>, origin: Origin) -> Result<Self, Error> {
         let (name, input) = open(path)?;
         Self::from_reader(name, input, encoding, origin)
     }
 
     /// Builds the [`Origin`] for a JSON file of any program. Without a mapping file, this reads the
     /// whole file, so that a JSON path has the same meaning for all users.
-    pub fn json_origin(
+    pub fn build_origin_for_json_file(
         path: &Path,
         encoding: Option<NamedEncoding>,
         mapping: &Mapping,
@@ -83,7 +83,7 @@ impl Records {
         if mapping.is_confirmed() {
             return Ok(Origin::Json(known));
         }
-        let mut records = Self::open_from(path, encoding, Origin::Json(known.clone()))?;
+        let mut records = Self::open_with_origin(path, encoding, Origin::Json(known.clone()))?;
         while let Some(record) = records.next_record()? {
             // Skip a record that is not a JSON object. The import reports it later.
             if let Ok(object) = json::parse_object(&String::from_utf8_lossy(&record.text))
@@ -94,7 +94,7 @@ impl Records {
                     records.name
                 );
                 let hint = format!(
-                    "take a long list or object as a whole with --map attributes.NAME=PATH; {USERS_IN_HINT}"
+                    "take a long list or object as a whole with --map attributes.NAME=PATH; {USERS_IN_OPTION_HINT}"
                 );
                 return Err(Error::invalid(what).hint(hint));
             }
@@ -113,7 +113,8 @@ impl Records {
         providers::detect_service(&records.field_names())
     }
 
-    /// Like [`open_from`](Self::open_from), for an input that is open. `name` is for messages.
+    /// Like [`open_with_origin`](Self::open_with_origin), for an input that is open. `name` is for
+    /// messages.
     pub fn from_reader(
         name: String,
         input: Box<dyn Read + Send>,
@@ -122,7 +123,7 @@ impl Records {
     ) -> Result<Self, Error> {
         let records = Self::open_without_origin_check(name, input, encoding, origin)?;
         if let Origin::Service(service, _) = records.parser.origin {
-            service.check_origin(&records.name, &records.field_names())?;
+            service.check_file_is_from_service(&records.name, &records.field_names())?;
         }
         Ok(records)
     }
@@ -231,15 +232,15 @@ impl Records {
             }
         }
         match table {
-            Table::Accounts(header) => header.check(&self.name, line),
-            Table::Users(rows) => rows.check_header(&self.name, line),
+            TableColumns::Accounts(header) => header.check(&self.name, line),
+            TableColumns::Users(rows) => rows.check_header(&self.name, line),
         }
     }
 
     /// The names of the fields in a file of another service: the columns of a table, or the fields
     /// of the first user.
     fn field_names(&self) -> Vec<String> {
-        if let TextFormat::Table(_, Table::Users(rows)) = &self.parser.form {
+        if let TextFormat::Table(_, TableColumns::Users(rows)) = &self.parser.form {
             return rows.names.clone();
         }
         let text = self
@@ -251,18 +252,18 @@ impl Records {
     }
 
     /// The guessed or mapped meaning of each column. `None` if the format has fixed fields.
-    pub fn meanings(&self) -> Option<ColumnMeanings> {
-        self.layout().map(Layout::column_meanings)
+    pub fn column_meanings(&self) -> Option<ColumnMeanings> {
+        self.layout().map(TableLayout::column_meanings)
     }
 
     /// Empty statistics for the columns. `None` if the format has fixed fields.
     pub fn mapping_stats(&self) -> Option<MappingStats> {
-        self.layout().map(Layout::mapping_stats)
+        self.layout().map(TableLayout::mapping_stats)
     }
 
-    fn layout(&self) -> Option<&Layout> {
+    fn layout(&self) -> Option<&TableLayout> {
         match (&self.parser.form, &self.parser.origin) {
-            (TextFormat::Table(_, Table::Users(rows)), _) => rows.layout(),
+            (TextFormat::Table(_, TableColumns::Users(rows)), _) => rows.layout(),
             (_, Origin::Json(objects)) => Some(&objects.layout),
             _ => None,
         }
@@ -276,7 +277,7 @@ impl Records {
     ///   would be imported, and a second attempt with the right encoding would reject these as
     ///   existing accounts.
     pub fn check_encoding(&self, path: &Path) -> Result<(), Error> {
-        let is_named = self.text.is_named();
+        let is_named = self.text.is_encoding_from_option();
         let is_guessed = matches!(self.parser.form, TextFormat::Table(..)) && self.text.is_assumed_utf8();
         if !is_named && !is_guessed {
             return Ok(());
@@ -289,13 +290,13 @@ impl Records {
     /// Whether the text is a table whose columns are fields of accounts. A table that another
     /// service exported does not count: its columns are fields of that service's users.
     pub fn is_table_of_accounts(&self) -> bool {
-        matches!(self.parser.form, TextFormat::Table(_, Table::Accounts(_))) || self.layout().is_some()
+        matches!(self.parser.form, TextFormat::Table(_, TableColumns::Accounts(_))) || self.layout().is_some()
     }
 
     /// Whether this is a table of accounts with a column of their ids.
     pub fn has_account_ids(&self) -> bool {
-        matches!(&self.parser.form, TextFormat::Table(_, Table::Accounts(header)) if header.has_account_ids())
-            || self.layout().and_then(Layout::id_column).is_some()
+        matches!(&self.parser.form, TextFormat::Table(_, TableColumns::Accounts(header)) if header.has_account_ids())
+            || self.layout().and_then(TableLayout::id_column).is_some()
     }
 
     /// Whether records are numbered by their position instead of their line, because the text is
@@ -311,7 +312,7 @@ impl Records {
 
     /// The next record, or `None` at the end.
     pub fn next_record(&mut self) -> Result<Option<Record>, Error> {
-        while let Some(found) = self.find_next()? {
+        while let Some(found) = self.next_unparsed_record()? {
             if let Some(record) = self.parser.parse(found) {
                 return Ok(Some(record));
             }
@@ -319,19 +320,19 @@ impl Records {
         Ok(None)
     }
 
-    /// The parser for the results of [`find_next`](Self::find_next).
+    /// The parser for the results of [`next_unparsed_record`](Self::next_unparsed_record).
     pub fn parser(&self) -> Arc<Parser> {
         self.parser.clone()
     }
 
     /// The text of the next record, or `None` at the end.
-    pub fn find_next(&mut self) -> Result<Option<UnparsedRecord>, Error> {
+    pub fn next_unparsed_record(&mut self) -> Result<Option<UnparsedRecord>, Error> {
         if let Some(first) = self.first.take() {
             return Ok(Some(first.into()));
         }
         let line = self.lines.line_number();
         let piece = match &self.parser.form {
-            TextFormat::Items => return self.next_item(),
+            TextFormat::Items => return self.next_json_object(),
             TextFormat::Table(_, table) => read_record(
                 &mut self.text,
                 &mut self.lines,

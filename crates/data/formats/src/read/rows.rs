@@ -6,19 +6,19 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value};
 
-use super::embedded_rows::check_embedded_rows;
+use super::embedded_rows::check_no_embedded_rows;
 use super::table::{
-    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_column_count, check_row, detect_header, id_from_cells,
+    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_column_count, skip_or_check_row, detect_header, id_from_cells,
     split_cells, unnamed_column_error,
 };
 use crate::Error;
 use crate::json::AccountJson;
-use crate::providers::{self, ExtraData, Layout, Mapping, Service, firebase};
+use crate::providers::{self, ExtraRecordData, TableLayout, Mapping, Service, firebase};
 use crate::table::cell;
 use crate::text::split::check_quotes;
 
 /// Temporarily replaces Cognito's escaped commas while a row is split.
-const COMMA_PLACEHOLDER: &str = "\u{1f}";
+const ESCAPED_COMMA_PLACEHOLDER: &str = "\u{1f}";
 
 /// The header of another program's table, and how its rows are converted.
 #[derive(Debug, PartialEq)]
@@ -35,7 +35,7 @@ pub(super) struct ForeignTable {
 #[derive(Debug, PartialEq)]
 enum RowConverter {
     Service(Service),
-    Layout(Layout),
+    Layout(TableLayout),
 }
 
 impl ForeignTable {
@@ -76,7 +76,7 @@ impl ForeignTable {
             &names[..]
         };
         Some(ForeignTable {
-            reader: RowConverter::Layout(Layout::new(mapping, compared)),
+            reader: RowConverter::Layout(TableLayout::new(mapping, compared)),
             separator,
             has_header: true,
             names,
@@ -85,7 +85,7 @@ impl ForeignTable {
     }
 
     /// The meanings of the columns, unless a service has written the table.
-    pub(super) fn layout(&self) -> Option<&Layout> {
+    pub(super) fn layout(&self) -> Option<&TableLayout> {
         match &self.reader {
             RowConverter::Layout(layout) => Some(layout),
             RowConverter::Service(_) => None,
@@ -94,14 +94,14 @@ impl ForeignTable {
 
     /// Refuses a table that lacks a column of the user's mapping, or that another program seems to
     /// have written.
-    fn check_layout(&self, file: &str, layout: &Layout) -> Result<(), Error> {
+    fn check_layout(&self, file: &str, layout: &TableLayout) -> Result<(), Error> {
         self.mapping.check_columns(file, &self.names)?;
         if self.mapping.has_no_mapped_columns() && self.names.iter().any(|name| name.starts_with("cognito:"))
         {
             let what = format!("{file} looks like a table of Amazon Cognito");
             return Err(Error::invalid(what).hint("use --from cognito, or name the columns with --map"));
         }
-        match layout.other_detected_program() {
+        match layout.detected_program_if_different() {
             Some(writer) => {
                 let what = format!("{file} looks like a table of {writer}");
                 Err(Error::invalid(what).hint(format!("use --from {writer}")))
@@ -137,17 +137,17 @@ impl ForeignTable {
         row: &str,
         line: u64,
         is_ended: bool,
-    ) -> Option<Result<(AccountJson, ExtraData), String>> {
+    ) -> Option<Result<(AccountJson, ExtraRecordData), String>> {
         let cells = match self.split_row(row, line) {
             Ok(cells) => cells,
             Err(why) => return Some(Err(why)),
         };
-        if let Err(why) = check_embedded_rows(row, line, &cells, self.separator, self.names.len()) {
+        if let Err(why) = check_no_embedded_rows(row, line, &cells, self.separator, self.names.len()) {
             return Some(Err(why));
         }
-        let checked = check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
+        let checked = skip_or_check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
         Some(checked.and_then(|()| match &self.reader {
-            RowConverter::Service(service) => service.convert_user(self.to_fields(cells)?, &self.mapping),
+            RowConverter::Service(service) => service.check_and_convert_user(self.to_fields(cells)?, &self.mapping),
             RowConverter::Layout(layout) => layout.convert_cells(cells),
         }))
     }
@@ -179,17 +179,17 @@ impl ForeignTable {
             Ok::<_, String>(split_cells(text.as_bytes(), self.separator))
         };
         if self.reader == RowConverter::Service(Service::Cognito) && row.contains("\\,") {
-            let cells = split(&row.replace("\\,", COMMA_PLACEHOLDER))?;
+            let cells = split(&row.replace("\\,", ESCAPED_COMMA_PLACEHOLDER))?;
             return Ok(cells
                 .iter()
-                .map(|cell| cell.replace(COMMA_PLACEHOLDER, ","))
+                .map(|cell| cell.replace(ESCAPED_COMMA_PLACEHOLDER, ","))
                 .collect());
         }
         let Some((row, claims)) = firebase::split_off_custom_claims(row).filter(|_| !self.has_header) else {
             return split(row);
         };
         let mut cells = split(&row)?;
-        match cells.get_mut(firebase::CLAIMS_COLUMN) {
+        match cells.get_mut(firebase::CUSTOM_CLAIMS_COLUMN) {
             // The claims' cell must be empty here. Otherwise the cells have shifted, and it is left
             // as it is, so that `check_cells` rejects the row.
             Some(cell) if cell.is_empty() => claims.clone_into(cell),
@@ -207,7 +207,7 @@ impl ForeignTable {
                 .iter()
                 .rposition(|name| !name.is_empty())
                 .map_or(0, |last| last + 1),
-            false => firebase::CLAIMS_COLUMN + 1,
+            false => firebase::CUSTOM_CLAIMS_COLUMN + 1,
         };
         if cells.len() < count && !is_ended {
             return Err(TRUNCATED_ROW_MESSAGE.to_owned());
@@ -224,7 +224,7 @@ impl ForeignTable {
         if fits
             || self
                 .layout()
-                .is_some_and(|layout| layout.allows_cell_count(cells))
+                .is_some_and(|layout| layout.tolerates_cell_count_mismatch(cells))
         {
             return Ok(());
         }

@@ -9,7 +9,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::embedded_rows::check_embedded_rows;
+use super::embedded_rows::check_no_embedded_rows;
 use crate::Error;
 use crate::json::{AccountJson, IdentifierJson, VerificationJson};
 use crate::table::column::{self, COLUMN_NAMES};
@@ -112,11 +112,11 @@ impl Header {
             return Some(Err(why));
         }
         let (cells, columns) = (split_cells(row.as_bytes(), self.separator), self.columns.len());
-        if let Err(why) = check_embedded_rows(row, line, &cells, self.separator, columns) {
+        if let Err(why) = check_no_embedded_rows(row, line, &cells, self.separator, columns) {
             return Some(Err(why));
         }
         let is_truncated = !is_ended && cells.len() < columns;
-        let account = check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells));
+        let account = skip_or_check_row(&cells, &self.names)?.and_then(|()| self.read_row(cells));
         if account.is_ok() && is_truncated {
             return Some(Err(TRUNCATED_ROW_MESSAGE.to_owned()));
         }
@@ -141,7 +141,7 @@ impl Header {
             let text = match cell::unescape(&text) {
                 Some(text) => text.to_owned(),
                 None => {
-                    cell::check_spreadsheet_damage(&text, column.content()).map_err(in_column)?;
+                    cell::check_spreadsheet_damage(&text, column.content_kind()).map_err(in_column)?;
                     text
                 }
             };
@@ -159,7 +159,7 @@ impl Header {
         }
         // Apply `restriction_ends` last, because the column `restrictions` may come after it.
         cell::parse_list(&ends)
-            .and_then(|ends| restriction_ends::apply_entries(&mut account.restrictions, &ends))
+            .and_then(|ends| restriction_ends::apply_expiry_times(&mut account.restrictions, &ends))
             .map_err(|why| format!("{}: {why}", Column::RestrictionEnds.name()))?;
         for at in primaries {
             let identifier = &mut account.identifiers[at];
@@ -194,7 +194,7 @@ pub(super) fn id_from_cells(cells: &[String], at: usize, names: &[String]) -> Op
 
 /// Rejects a spreadsheet's row of totals. Returns `None` for a row to skip: a blank row, a border
 /// or a repeated header. `names` are the column names.
-pub(super) fn check_row(cells: &[String], names: &[String]) -> Option<Result<(), String>> {
+pub(super) fn skip_or_check_row(cells: &[String], names: &[String]) -> Option<Result<(), String>> {
     // Skip rows that have only empty cells, or only border characters such as `---`.
     let drawn = |cell: &String| {
         cell.chars()

@@ -3,7 +3,7 @@
 
 use crate::providers::Origin;
 use crate::text::RECORD_BYTES_MAX;
-use crate::text::split::{BytePosition, Splitter};
+use crate::text::split::{PositionInRecord, Splitter};
 
 /// The names of fields with a list of users.
 const USER_LIST_FIELDS: [&[u8]; 3] = [b"users", b"Users", b"federatedUsers"];
@@ -29,7 +29,7 @@ impl PaginationFields {
     }
 
     /// The name of the field that shows that more users exist than were `found`.
-    pub(super) fn more_pages_field(&self, found: u64) -> Option<&'static str> {
+    pub(super) fn field_indicating_more_pages(&self, found: u64) -> Option<&'static str> {
         self.token.or((self.total > found).then_some("total"))
     }
 }
@@ -75,7 +75,7 @@ impl UserListScanner {
 }
 
 impl Splitter for UserListScanner {
-    fn classify_byte(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> PositionInRecord {
         if self.in_text {
             match byte {
                 _ if self.escaped => self.escaped = false,
@@ -90,7 +90,7 @@ impl Splitter for UserListScanner {
                     .find(|token| token.as_bytes() == self.field);
                 self.paging.token = self.paging.token.or(token);
             }
-            return BytePosition::Inside;
+            return PositionInRecord::Inside;
         }
         match byte {
             b'"' => {
@@ -105,18 +105,18 @@ impl Splitter for UserListScanner {
             }
             b'[' if self.depth == 1 && self.is_at_user_list() => {
                 self.found = true;
-                return BytePosition::Last;
+                return PositionInRecord::Last;
             }
             b'{' | b'[' => self.depth += 1,
             b'}' | b']' => {
                 self.depth = self.depth.saturating_sub(1);
                 if self.depth == 0 {
-                    return BytePosition::Last;
+                    return PositionInRecord::Last;
                 }
             }
             _ => {}
         }
-        BytePosition::Inside
+        PositionInRecord::Inside
     }
 }
 

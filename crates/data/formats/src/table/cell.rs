@@ -19,7 +19,7 @@ const SPREADSHEET_ERRORS: [&str; 7] = ["#N/A", "#REF!", "#VALUE!", "#NAME?", "#D
 
 /// What a column contains. It decides which changes by a spreadsheet can be recognized.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Content {
+pub(crate) enum ContentKind {
     /// Account ids or identifiers.
     Ids,
     /// Attributes that are text.
@@ -90,24 +90,24 @@ fn is_spreadsheet_safe_number(text: &str) -> bool {
 }
 
 /// Checks that a spreadsheet has not damaged the value of a cell.
-pub(crate) fn check_spreadsheet_damage(text: &str, content: Content) -> Result<(), String> {
+pub(crate) fn check_spreadsheet_damage(text: &str, content: ContentKind) -> Result<(), String> {
     if is_spreadsheet_error(text) {
         return Err(format!(
             "`{text}` is not a value: the spreadsheet had an error, or the column was too narrow"
         ));
     }
-    if content != Content::Other && is_scientific_notation(text) {
+    if content != ContentKind::Other && is_scientific_notation(text) {
         return Err(format!(
             "`{text}` is a number whose last digits were removed by a spreadsheet: format the column as \
              text, enter the values again and save the table"
         ));
     }
-    if content == Content::Ids && is_null(text) {
+    if content == ContentKind::Ids && is_null(text) {
         return Err(format!(
             "`{text}` is what a database writes for no value; empty the cell, or import with --from csv"
         ));
     }
-    if content == Content::Ids && has_added_decimals(text) {
+    if content == ContentKind::Ids && has_added_decimals(text) {
         return Err(format!(
             "`{text}` is a number that a program has changed, and zeros or a + at its start may be missing; \
              save the column as text"
@@ -197,14 +197,14 @@ mod tests {
     #[test]
     fn ids_and_identifiers_with_added_decimals_are_refused() {
         for text in ["41446681842.0", "+41446681842,0", "7.00", "-7,00"] {
-            let why = check_spreadsheet_damage(text, Content::Ids).unwrap_err();
+            let why = check_spreadsheet_damage(text, ContentKind::Ids).unwrap_err();
             assert!(why.contains("save the column as text"), "{text}: {why}");
         }
         for text in ["41446681842", "044.668.18.00", "ann.0", "v1.0", ".0", "1.50"] {
-            assert_eq!(check_spreadsheet_damage(text, Content::Ids), Ok(()), "{text}");
+            assert_eq!(check_spreadsheet_damage(text, ContentKind::Ids), Ok(()), "{text}");
         }
         // As an attribute, `2.0` may be the version of a program.
-        assert_eq!(check_spreadsheet_damage("2.0", Content::Text), Ok(()));
+        assert_eq!(check_spreadsheet_damage("2.0", ContentKind::Text), Ok(()));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 mod value;
 
-use crate::table::cell::Content;
+use crate::table::cell::ContentKind;
 
 /// The meaning of a column.
 #[derive(Debug, Clone, PartialEq)]
@@ -170,11 +170,11 @@ impl Column {
     }
 
     /// What the column contains.
-    pub(crate) fn content(&self) -> Content {
+    pub(crate) fn content_kind(&self) -> ContentKind {
         match self {
-            Column::AccountId | Column::Identifier(..) | Column::Identifiers(_) => Content::Ids,
-            Column::Attribute(_, of_type) if of_type == "string" => Content::Text,
-            _ => Content::Other,
+            Column::AccountId | Column::Identifier(..) | Column::Identifiers(_) => ContentKind::Ids,
+            Column::Attribute(_, of_type) if of_type == "string" => ContentKind::Text,
+            _ => ContentKind::Other,
         }
     }
 

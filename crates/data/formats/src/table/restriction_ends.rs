@@ -6,13 +6,13 @@ use holdfast_wire::v1;
 use crate::json::{RestrictionJson, time, time_text};
 
 /// Formats the restrictions that expire as `code=time`.
-pub(crate) fn format_entries(restrictions: &[v1::Restriction]) -> Vec<String> {
+pub(crate) fn format_expiry_times(restrictions: &[v1::Restriction]) -> Vec<String> {
     let item = |one: &v1::Restriction| Some(format!("{}={}", one.code, time_text(one.expire_time?)));
     restrictions.iter().filter_map(item).collect()
 }
 
 /// Sets the expiry times of `restrictions` from the column's `code=time` entries.
-pub(crate) fn apply_entries(restrictions: &mut [RestrictionJson], items: &[String]) -> Result<(), String> {
+pub(crate) fn apply_expiry_times(restrictions: &mut [RestrictionJson], items: &[String]) -> Result<(), String> {
     for item in items {
         let (code, end) = item.split_once('=').ok_or_else(|| {
             format!("`{item}` is not a restriction with its end, such as fraud=2026-01-31T12:00:00Z")
@@ -43,11 +43,11 @@ mod tests {
             restriction("fraud", None),
             restriction("login_failures", Some("2026-02-01T12:00:00.5Z")),
         ];
-        let items = format_entries(&restrictions);
+        let items = format_expiry_times(&restrictions);
         assert_eq!(items, ["login_failures=2026-02-01T12:00:00.5Z"]);
 
         let mut read = ["fraud", "login_failures"].map(RestrictionJson::new);
-        apply_entries(&mut read, &items).unwrap();
+        apply_expiry_times(&mut read, &items).unwrap();
         assert_eq!(read, restrictions.map(RestrictionJson::from));
     }
 
@@ -59,7 +59,7 @@ mod tests {
             ("spam=2026-02-01T12:00:00Z", "`spam` has an end, but is not in"),
         ] {
             let mut read = [RestrictionJson::new("fraud")];
-            let why = apply_entries(&mut read, &[item.to_owned()]).unwrap_err();
+            let why = apply_expiry_times(&mut read, &[item.to_owned()]).unwrap_err();
             assert!(why.contains(words), "{item}: {why}");
         }
     }

@@ -118,7 +118,7 @@ impl TextReader {
     }
 
     /// Whether the text is converted only because `--encoding` says so, not because of its bytes.
-    pub(crate) fn is_named(&self) -> bool {
+    pub(crate) fn is_encoding_from_option(&self) -> bool {
         self.is_named
     }
 
@@ -371,7 +371,7 @@ mod tests {
         ] {
             let input = Box::new(SlowReader(bytes.to_vec(), 100));
             let text = TextReader::open("f".to_owned(), input, encoding(label).ok()).unwrap();
-            assert_eq!(text.is_named(), is_named, "{bytes:x?}, {label}");
+            assert_eq!(text.is_encoding_from_option(), is_named, "{bytes:x?}, {label}");
         }
     }
 

@@ -8,7 +8,7 @@ use crate::Error;
 
 /// The position of a byte relative to a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BytePosition {
+pub(crate) enum PositionInRecord {
     /// The byte is part of the record.
     Inside,
     /// The byte is the last one of the record.
@@ -19,16 +19,16 @@ pub(crate) enum BytePosition {
 
 /// Finds the end of a record, byte by byte.
 pub(crate) trait Splitter {
-    fn classify_byte(&mut self, byte: u8) -> BytePosition;
+    fn classify_byte(&mut self, byte: u8) -> PositionInRecord;
 
     /// The number of these bytes that belong to the record, or `None` if the record continues after
     /// them.
     fn find_end(&mut self, bytes: &[u8]) -> Option<usize> {
         for (at, byte) in bytes.iter().enumerate() {
             match self.classify_byte(*byte) {
-                BytePosition::Inside => {}
-                BytePosition::Last => return Some(at + 1),
-                BytePosition::AfterEnd => return Some(at),
+                PositionInRecord::Inside => {}
+                PositionInRecord::Last => return Some(at + 1),
+                PositionInRecord::AfterEnd => return Some(at),
             }
         }
         None
@@ -36,7 +36,7 @@ pub(crate) trait Splitter {
 }
 
 impl<S: Splitter> Splitter for &mut S {
-    fn classify_byte(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> PositionInRecord {
         (**self).classify_byte(byte)
     }
 }
@@ -117,11 +117,11 @@ pub(crate) fn read_record(
 pub(crate) struct LineSplitter;
 
 impl Splitter for LineSplitter {
-    fn classify_byte(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> PositionInRecord {
         if byte == b'\n' {
-            BytePosition::Last
+            PositionInRecord::Last
         } else {
-            BytePosition::Inside
+            PositionInRecord::Inside
         }
     }
 
@@ -140,7 +140,7 @@ pub(crate) struct JsonValueSplitter {
 }
 
 impl Splitter for JsonValueSplitter {
-    fn classify_byte(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> PositionInRecord {
         let first = !std::mem::replace(&mut self.begun, true);
         if self.in_text {
             match byte {
@@ -149,12 +149,12 @@ impl Splitter for JsonValueSplitter {
                 b'"' => {
                     self.in_text = false;
                     if self.depth == 0 {
-                        return BytePosition::Last;
+                        return PositionInRecord::Last;
                     }
                 }
                 _ => {}
             }
-            return BytePosition::Inside;
+            return PositionInRecord::Inside;
         }
         match byte {
             b'"' => self.in_text = true,
@@ -162,16 +162,16 @@ impl Splitter for JsonValueSplitter {
             b'}' | b']' if self.depth > 0 => {
                 self.depth -= 1;
                 if self.depth == 0 {
-                    return BytePosition::Last;
+                    return PositionInRecord::Last;
                 }
             }
             // A number or a literal such as `true` ends only when a delimiter follows it.
             b',' | b']' | b'}' | b' ' | b'\t' | b'\r' | b'\n' if self.depth == 0 && !first => {
-                return BytePosition::AfterEnd;
+                return PositionInRecord::AfterEnd;
             }
             _ => {}
         }
-        BytePosition::Inside
+        PositionInRecord::Inside
     }
 }
 
@@ -206,22 +206,22 @@ impl CsvRowSplitter {
 }
 
 impl Splitter for CsvRowSplitter {
-    fn classify_byte(&mut self, byte: u8) -> BytePosition {
+    fn classify_byte(&mut self, byte: u8) -> PositionInRecord {
         self.place = match (self.place, byte) {
-            (CsvState::AfterCarriageReturn, b'\n') => return BytePosition::Last,
-            (CsvState::AfterCarriageReturn, _) => return BytePosition::AfterEnd,
+            (CsvState::AfterCarriageReturn, b'\n') => return PositionInRecord::Last,
+            (CsvState::AfterCarriageReturn, _) => return PositionInRecord::AfterEnd,
             (CsvState::InQuotes, b'"') => CsvState::AfterInnerQuote,
             (CsvState::InQuotes, _) | (CsvState::CellBegins | CsvState::AfterInnerQuote, b'"') => {
                 CsvState::InQuotes
             }
-            (_, b'\n') => return BytePosition::Last,
+            (_, b'\n') => return PositionInRecord::Last,
             (_, b'\r') => CsvState::AfterCarriageReturn,
             (_, byte) if byte == self.separator => CsvState::CellBegins,
             (CsvState::CellBegins, b' ') => CsvState::CellBegins,
             (CsvState::AfterInnerQuote | CsvState::AfterClosingQuote, b' ') => CsvState::AfterClosingQuote,
             _ => CsvState::InCell,
         };
-        BytePosition::Inside
+        PositionInRecord::Inside
     }
 }
 
@@ -287,7 +287,7 @@ mod tests {
     }
 
     impl Splitter for Box<dyn Splitter> {
-        fn classify_byte(&mut self, byte: u8) -> BytePosition {
+        fn classify_byte(&mut self, byte: u8) -> PositionInRecord {
             self.as_mut().classify_byte(byte)
         }
     }

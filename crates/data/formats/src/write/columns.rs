@@ -45,7 +45,7 @@ impl Columns {
     }
 
     /// The values of an account, one for each column. They have the type of their column.
-    pub(super) fn row(&mut self, account: &v1::Account) -> Vec<Option<Value>> {
+    pub(super) fn row_values(&mut self, account: &v1::Account) -> Vec<Option<Value>> {
         let columns = self.columns.iter().zip(&mut self.left_out);
         let values = columns.map(|(column, left_out)| {
             let value = cast_value(column_value(column, account)?, column.value_type());
@@ -98,7 +98,7 @@ fn column_value(column: &Column, account: &v1::Account) -> Option<Value> {
         Column::Attribute(name, _) => account.attributes.get(name)?.value.clone(),
         Column::Label(name) => text(account.labels.get(name)?),
         Column::Restrictions => list(account.restrictions.iter().map(|one| one.code.clone()).collect()),
-        Column::RestrictionEnds => list(restriction_ends::format_entries(&account.restrictions)),
+        Column::RestrictionEnds => list(restriction_ends::format_expiry_times(&account.restrictions)),
         Column::Revision => i64::try_from(account.revision).ok().map(Value::Int64Value),
         Column::Time(field) => {
             let time = match *field {
@@ -195,7 +195,7 @@ pub(super) mod tests {
              external:https://id.example,labels.team,labels.none,restrictions,restriction_ends,revision,\
              create_time,purge_time",
         );
-        let row = columns.row(&account("{}"));
+        let row = columns.row_values(&account("{}"));
         let expected = [
             "zoe",
             "SUSPENDED",
@@ -248,13 +248,13 @@ pub(super) mod tests {
     fn values_of_another_type_are_text_or_left_out_and_counted() {
         let account = account(r#"{"a":3,"b":"x","c":1.5,"d":true}"#);
         let mut text = columns("attributes.a,attributes.b,attributes.c,attributes.d,attributes.e");
-        assert_eq!(cells(&text.row(&account)), ["3", "x", "1.5", "true", "-"]);
+        assert_eq!(cells(&text.row_values(&account)), ["3", "x", "1.5", "true", "-"]);
         assert!(text.left_out().is_empty());
 
         let mut typed =
             columns("attributes.a:double,attributes.b:int64,attributes.c:int64,attributes.d:bool");
-        assert_eq!(cells(&typed.row(&account)), ["3.0", "-", "-", "true"]);
-        typed.row(&account);
+        assert_eq!(cells(&typed.row_values(&account)), ["3.0", "-", "-", "true"]);
+        typed.row_values(&account);
         let left_out = [
             ("attributes.b:int64".to_owned(), 2),
             ("attributes.c:int64".to_owned(), 2),

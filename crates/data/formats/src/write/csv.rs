@@ -25,7 +25,7 @@ impl Csv {
     pub(super) fn add(&mut self, accounts: &[v1::Account]) -> csv::Result<Vec<u8>> {
         let columns = &mut self.columns;
         let rows = accounts.iter().map(|account| {
-            let row = columns.row(account);
+            let row = columns.row_values(account);
             columns
                 .columns
                 .iter()

@@ -21,7 +21,7 @@ use crate::table::Column;
 const ROW_GROUP_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The memory for one value's definition and repetition levels, in bytes.
-const LEVEL_BYTES_PER_VALUE: usize = 4;
+const DEF_REP_LEVEL_BYTES_PER_VALUE: usize = 4;
 
 /// A Parquet file that is being written.
 pub(super) struct Parquet {
@@ -67,8 +67,8 @@ impl Parquet {
     /// Adds accounts. Returns the next part of the file, which is empty until a row group is full.
     pub(super) fn add(&mut self, accounts: &[v1::Account]) -> Result<Vec<u8>> {
         for account in accounts {
-            for (buffer, value) in self.group.iter_mut().zip(self.columns.row(account)) {
-                self.group_bytes += LEVEL_BYTES_PER_VALUE + value.as_ref().map_or(0, estimate_bytes);
+            for (buffer, value) in self.group.iter_mut().zip(self.columns.row_values(account)) {
+                self.group_bytes += DEF_REP_LEVEL_BYTES_PER_VALUE + value.as_ref().map_or(0, estimate_bytes);
                 buffer.add(value);
             }
             if self.group_bytes >= ROW_GROUP_BYTES_MAX {

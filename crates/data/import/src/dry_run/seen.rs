@@ -45,7 +45,7 @@ impl DryRunState {
     }
 
     /// Makes `id` the account that is being checked. Returns whether an earlier record had this ID.
-    pub(super) fn begin_account(&mut self, id: &str) -> bool {
+    pub(super) fn set_current_account(&mut self, id: &str) -> bool {
         self.current = self.hasher.hash_one(id);
         self.others.get_mut().clear();
         self.accounts.contains(&self.current)
@@ -79,8 +79,8 @@ impl View for DryRunState {
             }
             RowKey::Account(id) => self.others.borrow().get(id).cloned().map(Row::Account),
             RowKey::Claim(identifier) => self
-                .stored_account_claim(identifier)
-                .or(self.earlier_account_claim(identifier)?)
+                .claim_of_stored_account(identifier)
+                .or(self.claim_of_earlier_account(identifier)?)
                 .map(Row::Claim),
             _ => None,
         };
@@ -92,7 +92,7 @@ impl View for DryRunState {
 impl DryRunState {
     /// The ownership row (claim) for `identifier`, if the current account already has it in the
     /// cluster.
-    fn stored_account_claim(&self, identifier: &CanonicalIdentifier) -> Option<Claim> {
+    fn claim_of_stored_account(&self, identifier: &CanonicalIdentifier) -> Option<Claim> {
         let (stored, claim) = (self.stored.as_ref()?, identifier.claim_bytes());
         let own = stored
             .identifiers
@@ -107,7 +107,7 @@ impl DryRunState {
     }
 
     /// The ownership row (claim) for `identifier`, if another account earlier in the input has it.
-    fn earlier_account_claim(&self, identifier: &CanonicalIdentifier) -> Result<Option<Claim>, String> {
+    fn claim_of_earlier_account(&self, identifier: &CanonicalIdentifier) -> Result<Option<Claim>, String> {
         let claim = self.hasher.hash_one(identifier.claim_bytes());
         let owner = self.owners.get(&claim);
         let Some(owner) = owner.filter(|owner| owner.account != self.current) else {

@@ -103,9 +103,9 @@ fn rejections_are_listed_in_the_order_of_the_file() {
     assert_eq!(
         listed,
         [
-            (Some(1), MALFORMED_REASON),
+            (Some(1), MALFORMED_LINE_REASON),
             (Some(2), "IDENTIFIER_UNAVAILABLE"),
-            (Some(3), MALFORMED_REASON)
+            (Some(3), MALFORMED_LINE_REASON)
         ]
     );
     assert_eq!(entries[1]["input"]["n"], 2);
@@ -136,11 +136,11 @@ fn without_a_file_only_the_first_rejections_are_printed() {
     for line in 1..=PRINTED_REJECTS_MAX {
         report.add_record(pending(line, Some("no JSON")));
     }
-    assert_eq!(report.unlisted_rejects_note(), None);
+    assert_eq!(report.unlisted_reject_count_message(), None);
     for line in 1..=1_234 {
         report.add_record(pending(PRINTED_REJECTS_MAX + line, Some("no JSON")));
     }
-    let more = report.unlisted_rejects_note().unwrap();
+    let more = report.unlisted_reject_count_message().unwrap();
     assert_eq!(more, "… and 1,234 more; use --rejects FILE to list all of them");
     assert_eq!(finish_report(&mut report, false), PRINTED_REJECTS_MAX + 1_234);
 }
@@ -220,8 +220,8 @@ fn rejections_of_earlier_runs_are_counted() {
         let mut again = report(import_id, Some(&path));
         assert_eq!(again.saved.indexes().unwrap().last(), Some(&2));
         again.begin(2).unwrap();
-        again.skip_completed(&pending(1, Some("no JSON")));
-        again.skip_completed(&pending(2, None));
+        again.skip_completed_record(&pending(1, Some("no JSON")));
+        again.skip_completed_record(&pending(2, None));
         assert_eq!(finish_report(&mut again, true), 1);
         assert_eq!(std::fs::read_to_string(&path).unwrap().lines().count(), 1);
     }

@@ -62,12 +62,12 @@ impl InputDigest {
 }
 
 /// A reader that fails once its input differs from the earlier run's.
-pub(super) struct VerifyingReader(
+pub(super) struct DigestCheckingReader(
     pub(super) Box<dyn Read + Send>,
     pub(super) Arc<Mutex<InputDigest>>,
 );
 
-impl Read for VerifyingReader {
+impl Read for DigestCheckingReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.0.read(buffer)?;
         let mut digest = self.1.lock();

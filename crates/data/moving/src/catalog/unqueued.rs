@@ -41,7 +41,7 @@ const DEPENDENCIES_SQL: &str = r#",
     )"#;
 
 /// A message for each table that the view depends on, but whose changes no trigger would queue.
-pub(crate) async fn unlisted_tables(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
+pub(crate) async fn unlisted_table_errors(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
     let query = "
         SELECT format('the view reads %s, whose changes would be missed; add it to [tables]', oid::regclass)
         FROM relations WHERE relkind IN ('r', 'p', 'm', 'f') AND oid NOT IN (TABLE watched)
@@ -74,7 +74,7 @@ pub(crate) async fn volatility_warnings(db: &Client, settings: &Settings) -> Ret
 }
 
 /// The key of the fingerprint for PostgreSQL's timeline, which changes at each failover.
-pub(crate) const TIMELINE_FINGERPRINT: &str = "the timeline (after a failover)";
+pub(crate) const TIMELINE_FINGERPRINT_KEY: &str = "the timeline (after a failover)";
 
 /// Fingerprints of the database objects whose change invalidates a verification, keyed by a name
 /// for messages. `xmin` reveals even a reverted change, and the file node a rewritten table.
@@ -104,7 +104,7 @@ pub(crate) async fn fingerprints(
             UNION ALL SELECT 'a table or partition', concat(id, ':', pg_relation_filenode(id)) FROM watched
             UNION ALL SELECT 'a trigger', t.xmin::text FROM watched
                       JOIN pg_trigger t ON tgrelid = id AND tgname = 'holdfast_queue'
-            UNION ALL SELECT '{TIMELINE_FINGERPRINT}', left(pg_walfile_name(pg_current_wal_lsn()), 8)
+            UNION ALL SELECT '{TIMELINE_FINGERPRINT_KEY}', left(pg_walfile_name(pg_current_wal_lsn()), 8)
         ) facts (name, fact) GROUP BY name");
     let rows = query_relations(db, settings, false, &query).await?;
     let facts = rows.iter().map(|row| (row.get(0), row.get(1)));

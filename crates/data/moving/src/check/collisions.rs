@@ -18,10 +18,10 @@ pub(super) struct CollisionFinder {
 
 impl CollisionFinder {
     pub(super) fn new() -> io::Result<Self> {
-        Self::partitioned_by_digit(0, 16 << 20)
+        Self::partitioned_by_hash_digit(0, 16 << 20)
     }
 
-    fn partitioned_by_digit(digit: usize, sorted_bytes_max: u64) -> io::Result<Self> {
+    fn partitioned_by_hash_digit(digit: usize, sorted_bytes_max: u64) -> io::Result<Self> {
         let files = (0..16).map(|_| tempfile::tempfile().map(BufWriter::new));
         Ok(CollisionFinder {
             files: files.collect::<Result<_, _>>()?,
@@ -46,7 +46,7 @@ impl CollisionFinder {
 
     /// The collisions, one per line: the IDs of two users with the same identifier, separated by a
     /// space.
-    pub(super) fn pairs(self) -> io::Result<io::Lines<BufReader<File>>> {
+    pub(super) fn colliding_user_pairs(self) -> io::Result<io::Lines<BufReader<File>>> {
         let mut found = BufWriter::new(tempfile::tempfile()?);
         self.write_collisions(&mut found)?;
         found.rewind()?;
@@ -63,7 +63,7 @@ impl CollisionFinder {
                 // All lines of this file have the same hash, so they need no sorting.
                 write_adjacent_collisions(lines, found)?;
             } else if bytes > self.sorted_bytes_max {
-                let mut parts = Self::partitioned_by_digit(self.digit + 1, self.sorted_bytes_max)?;
+                let mut parts = Self::partitioned_by_hash_digit(self.digit + 1, self.sorted_bytes_max)?;
                 lines.try_for_each(|line| parts.write(&line?))?;
                 drop(lines);
                 parts.write_collisions(found)?;
@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn files_that_are_too_large_to_sort_lose_no_collision() {
-        let mut collisions = CollisionFinder::partitioned_by_digit(0, 500).unwrap();
+        let mut collisions = CollisionFinder::partitioned_by_hash_digit(0, 500).unwrap();
         for user in 0..=1_000_u32 {
             collisions
                 .add(&(user % 1_000).to_be_bytes(), &user.to_string())
@@ -109,7 +109,7 @@ mod tests {
                 .add(b"nobody@example.org", &format!("n{user}"))
                 .unwrap();
         }
-        let pairs: Vec<String> = collisions.pairs().unwrap().map(Result::unwrap).collect();
+        let pairs: Vec<String> = collisions.colliding_user_pairs().unwrap().map(Result::unwrap).collect();
         assert_eq!(pairs.len(), 1 + 99);
         assert!(pairs.contains(&"0 1000".to_owned()));
     }

@@ -20,13 +20,13 @@ pub(super) struct ColumnReference {
 }
 
 /// The placeholder column for a constant, which comes from no table.
-const CONSTANT_COLUMN: Column = (0, 0);
+const PLACEHOLDER_COLUMN_FOR_CONSTANT: Column = (0, 0);
 
 /// The columns whose value an expression returns unchanged. `None` if it computes its value.
 type ColumnOrigins = Option<BTreeSet<ColumnReference>>;
 
 /// Two values that a query compares with `=`.
-pub(super) struct Comparison {
+pub(super) struct EqualityComparison {
     /// The possible source columns of each side. In each row, a side has the value of one of them.
     pub(super) sides: [BTreeSet<ColumnReference>; 2],
     /// The OIDs of the operator and of its collation.
@@ -37,7 +37,7 @@ pub(super) struct Comparison {
     pub(super) restricts: [bool; 2],
 }
 
-impl Comparison {
+impl EqualityComparison {
     /// The pairs of columns, one from each side, that this comparison may equate.
     pub(super) fn pairs(&self) -> impl Iterator<Item = (ColumnReference, ColumnReference)> {
         let [left, right] = &self.sides;
@@ -57,8 +57,8 @@ pub(super) enum FromItemSource<'s> {
 
 /// The comparisons and the items of `FROM` in all queries.
 #[derive(Default)]
-pub(super) struct QueryFacts<'s> {
-    pub(super) compared: Vec<Comparison>,
+pub(super) struct ComparisonsAndFromItems<'s> {
+    pub(super) compared: Vec<EqualityComparison>,
     /// The relation or CTE of each `FROM` item, keyed by [`ColumnReference::item`].
     pub(super) items: BTreeMap<usize, FromItemSource<'s>>,
     /// The items in a recursive query, which can lead from one user's rows to another's.
@@ -80,7 +80,7 @@ struct NodeContext<'s> {
 }
 
 impl NodeContext<'_> {
-    fn restricts(&self, side: &NodeTree<'_>) -> bool {
+    fn restricts_rows_of(&self, side: &NodeTree<'_>) -> bool {
         let is_restricted = |variable: &NodeTree<'_>| {
             let is_its_item = |node: &NodeTree<'_>| node.number("rtindex") == variable.number("varno");
             variable.number("varlevelsup") == Some(0)
@@ -100,7 +100,7 @@ const PARAM_SUBLINK: u32 = 2;
 /// PostgreSQL's sublink type for `x = ALL (SELECT …)`.
 const ALL_SUBLINK: u32 = 1;
 /// `COERCE_EXPLICIT_CAST` and `COERCE_IMPLICIT_CAST`: the call of a function is a cast.
-const CAST_FORMATS: [u32; 2] = [1, 2];
+const CAST_COERCION_FORMS: [u32; 2] = [1, 2];
 /// PostgreSQL's join type `JOIN_LEFT`. The next constant is `JOIN_RIGHT`.
 const LEFT_JOIN: u32 = 1;
 const RIGHT_JOIN: u32 = 3;
@@ -130,14 +130,14 @@ impl<'s> ViewQueries<'s> {
         }
     }
 
-    pub(super) fn view_origins(&mut self, view: u32, number: u32) -> ColumnOrigins {
-        self.output_origins(&[], self.views.get(&view)?.item(1)?, number)
+    pub(super) fn origins_of_view_column(&mut self, view: u32, number: u32) -> ColumnOrigins {
+        self.origins_of_output_column(&[], self.views.get(&view)?.item(1)?, number)
     }
 
     /// Collects the `FROM` items of all queries, and all pairs of columns that they compare with
     /// `=`.
-    pub(super) fn collect_facts(&mut self) -> QueryFacts<'s> {
-        let mut found = QueryFacts::default();
+    pub(super) fn collect_facts(&mut self) -> ComparisonsAndFromItems<'s> {
+        let mut found = ComparisonsAndFromItems::default();
         for (view, rule) in self.views {
             let position = NodeContext {
                 view: *view,
@@ -156,23 +156,23 @@ impl<'s> ViewQueries<'s> {
         scope: &Scope<'s>,
         position: NodeContext<'s>,
         node: &'s NodeTree<'s>,
-        found: &mut QueryFacts<'s>,
+        found: &mut ComparisonsAndFromItems<'s>,
     ) {
         if let Some(operator) = node.number("opno").filter(|op| self.equalities.contains_key(op)) {
             let collation = node.number("inputcollid").unwrap_or_default();
             let before = self.choices;
             let sides: Vec<_> = node
                 .list("args")
-                .map(|side| self.value_origins(scope, position.sublink, side))
+                .map(|side| self.origins_of_expression(scope, position.sublink, side))
                 .collect();
             let is_plain = self.choices == before;
             let restricts = [0, 1].map(|at| {
                 node.list("args")
                     .nth(at)
-                    .is_some_and(|side| is_plain && position.restricts(side))
+                    .is_some_and(|side| is_plain && position.restricts_rows_of(side))
             });
             if let Ok([Some(left), Some(right)]) = <[_; 2]>::try_from(sides) {
-                found.compared.push(Comparison {
+                found.compared.push(EqualityComparison {
                     sides: [left, right],
                     operator,
                     collation,
@@ -222,7 +222,7 @@ impl<'s> ViewQueries<'s> {
         }
     }
 
-    fn value_origins(
+    fn origins_of_expression(
         &mut self,
         scope: &Scope<'s>,
         sublink: Option<&'s NodeTree<'s>>,
@@ -231,35 +231,35 @@ impl<'s> ViewQueries<'s> {
         let arguments = || value.list("args");
         let is_cast = value
             .number("funcformat")
-            .is_some_and(|form| CAST_FORMATS.contains(&form));
+            .is_some_and(|form| CAST_COERCION_FORMS.contains(&form));
         match value.word {
-            "VAR" => self.variable_origins(scope, value),
+            "VAR" => self.origins_of_var_node(scope, value),
             "CONST" if value.get("constisnull").is_some_and(|is| is.word == "true") => Some(BTreeSet::new()),
             "CONST" => Some(BTreeSet::from([ColumnReference {
                 item: node_address(value),
-                column: Some(CONSTANT_COLUMN),
+                column: Some(PLACEHOLDER_COLUMN_FOR_CONSTANT),
                 output: 0,
             }])),
             "PARAM" if value.number("paramkind") == Some(PARAM_SUBLINK) => {
-                self.output_origins(scope, sublink?, value.number("paramid")?)
+                self.origins_of_output_column(scope, sublink?, value.number("paramid")?)
             }
             "RELABELTYPE" | "COERCEVIAIO" | "COERCETODOMAIN" | "COLLATEEXPR" => {
-                self.value_origins(scope, sublink, value.get("arg")?)
+                self.origins_of_expression(scope, sublink, value.get("arg")?)
             }
             // Follow only casts with one argument. One with a length, such as `varchar(5)`, may
             // truncate the value.
             "FUNCEXPR" if is_cast && arguments().count() == 1 => {
-                self.value_origins(scope, sublink, arguments().next()?)
+                self.origins_of_expression(scope, sublink, arguments().next()?)
             }
             "COALESCEEXPR" => {
                 self.choices += 1;
-                union_of_origins(arguments().map(|one| self.value_origins(scope, sublink, one)))
+                union_of_origins(arguments().map(|one| self.origins_of_expression(scope, sublink, one)))
             }
             _ => None,
         }
     }
 
-    fn variable_origins(&mut self, scope: &Scope<'s>, variable: &NodeTree<'_>) -> ColumnOrigins {
+    fn origins_of_var_node(&mut self, scope: &Scope<'s>, variable: &NodeTree<'_>) -> ColumnOrigins {
         let scope = outer_scope(scope, variable.number("varlevelsup")?)?;
         let source = scope.last()?.get("rtable")?.item(variable.number("varno")?)?;
         let number = variable.number("varattno")?;
@@ -271,13 +271,13 @@ impl<'s> ViewQueries<'s> {
             }]))
         };
         if let Some(query) = source.get("subquery") {
-            self.output_origins(scope, query, number)
+            self.origins_of_output_column(scope, query, number)
         } else if let Some(values) = source.get("joinaliasvars").or(source.get("groupexprs")) {
             match values.item(number)? {
                 both if both.word == "COALESCEEXPR" && source.get("joinaliasvars").is_some() => {
-                    union_of_origins(both.list("args").map(|one| self.value_origins(scope, None, one)))
+                    union_of_origins(both.list("args").map(|one| self.origins_of_expression(scope, None, one)))
                 }
-                value => self.value_origins(scope, None, value),
+                value => self.origins_of_expression(scope, None, value),
             }
         } else if let Some(rows) = source.get("values_lists") {
             // A `VALUES` list of several rows with column references would pair each outer row with
@@ -285,25 +285,25 @@ impl<'s> ViewQueries<'s> {
             let has_columns = rows.item(2).is_some() && rows.find(&|node| node.word == "VAR").is_some();
             union_of_origins(
                 rows.parts()
-                    .map(|row| self.value_origins(scope, None, row.item(number)?)),
+                    .map(|row| self.origins_of_expression(scope, None, row.item(number)?)),
             )
             .filter(|_| !has_columns)
         } else if let Some(name) = source.get("ctename") {
             let scope = outer_scope(scope, source.number("ctelevelsup")?)?;
             let is_named = |one: &&NodeTree<'_>| one.get("ctename").is_some_and(|own| own.word == name.word);
             let query = scope.last()?.list("cteList").find(is_named)?.get("ctequery")?;
-            union_of_origins([read(None), self.output_origins(scope, query, number)].into_iter())
+            union_of_origins([read(None), self.origins_of_output_column(scope, query, number)].into_iter())
         } else {
             let relation = source.number("relid")?;
             match self.views.contains_key(&relation) {
-                true => union_of_origins([read(None), self.view_origins(relation, number)].into_iter()),
+                true => union_of_origins([read(None), self.origins_of_view_column(relation, number)].into_iter()),
                 false => read(Some((relation, number))),
             }
         }
     }
 
     /// The origins of a column of `query`, which is a part of `scope`.
-    fn output_origins(&mut self, scope: &Scope<'s>, query: &'s NodeTree<'s>, number: u32) -> ColumnOrigins {
+    fn origins_of_output_column(&mut self, scope: &Scope<'s>, query: &'s NodeTree<'s>, number: u32) -> ColumnOrigins {
         let mut open = self.open.iter();
         if open.any(|(other, at)| std::ptr::eq(*other, query) && *at == number) {
             return Some(BTreeSet::new());
@@ -312,16 +312,16 @@ impl<'s> ViewQueries<'s> {
         let output = query.get("targetList")?.item(number)?;
         let value = output
             .get("expr")
-            .filter(|_| !mixes_rows_across_values(query, output))?;
+            .filter(|_| !rows_depend_on_rows_with_other_values(query, output))?;
         self.open.push((query, number));
         let origins = match query.get("setOperations") {
             // The target list of a `UNION` refers only to its first branch, so visit every branch.
             Some(_) => {
                 let branches = query.list("rtable").filter_map(|source| source.get("subquery"));
-                union_of_origins(branches.map(|branch| self.output_origins(&scope, branch, number)))
-                    .filter(|_| !outputs_outer_column(query))
+                union_of_origins(branches.map(|branch| self.origins_of_output_column(&scope, branch, number)))
+                    .filter(|_| !selects_outer_query_column(query))
             }
-            None => self.value_origins(&scope, None, value),
+            None => self.origins_of_expression(&scope, None, value),
         };
         self.open.pop();
         origins
@@ -330,7 +330,7 @@ impl<'s> ViewQueries<'s> {
 
 /// Whether `LIMIT`, `OFFSET`, `DISTINCT ON` or a window makes the rows for one value of `output`
 /// depend on rows with other values. One user's change could then affect another user.
-fn mixes_rows_across_values(query: &NodeTree<'_>, output: &NodeTree<'_>) -> bool {
+fn rows_depend_on_rows_with_other_values(query: &NodeTree<'_>, output: &NodeTree<'_>) -> bool {
     let lacks_it = |owner: &NodeTree<'_>, clause: &str| {
         let mut keys = owner.list(clause);
         !keys.any(|key| key.number("tleSortGroupRef") == output.number("ressortgroupref"))
@@ -344,7 +344,7 @@ fn mixes_rows_across_values(query: &NodeTree<'_>, output: &NodeTree<'_>) -> bool
 
 /// Whether a subquery outputs a column of an enclosing query. In a union, a condition on the result
 /// then does not filter that column's row.
-fn outputs_outer_column(query: &NodeTree<'_>) -> bool {
+fn selects_outer_query_column(query: &NodeTree<'_>) -> bool {
     let is_outer = |node: &NodeTree<'_>| node.word == "VAR" && node.number("varlevelsup") > Some(0);
     let gives_it = |node: &NodeTree<'_>| {
         let mut outputs = node.list("targetList").chain(node.list("values_lists"));

@@ -2,7 +2,7 @@
 
 use tokio_postgres::Client;
 
-use super::{COLLISION, DIFFERS, UNREADABLE};
+use super::{KIND_COLLISION, KIND_DIFFERS, KIND_UNREADABLE};
 use crate::RetryableResult;
 use crate::released::{self, SetupVersion};
 
@@ -32,24 +32,24 @@ impl ProblemCause {
 
     fn kind(self) -> &'static str {
         match self {
-            ProblemCause::ViewFails | ProblemCause::Merged => UNREADABLE,
-            ProblemCause::BecameUnreadable => DIFFERS,
-            ProblemCause::PasskeyTaken => COLLISION,
+            ProblemCause::ViewFails | ProblemCause::Merged => KIND_UNREADABLE,
+            ProblemCause::BecameUnreadable => KIND_DIFFERS,
+            ProblemCause::PasskeyTaken => KIND_COLLISION,
         }
     }
 }
 
 /// SQL expressions for the machine-readable columns of `holdfast_move.problems`, which the setups
 /// of earlier releases lack.
-pub(crate) struct ProblemColumns {
+pub(crate) struct ProblemColumnsSql {
     pub(crate) cause: String,
     pub(crate) paths: &'static str,
     pub(crate) vanished: &'static str,
 }
 
-impl ProblemColumns {
+impl ProblemColumnsSql {
     pub(crate) fn for_current_setup() -> Self {
-        ProblemColumns {
+        ProblemColumnsSql {
             cause: "cause".to_owned(),
             paths: "paths",
             vanished: "vanished",
@@ -58,7 +58,7 @@ impl ProblemColumns {
 
     pub(crate) async fn detect(db: &Client) -> RetryableResult<Self> {
         Ok(match SetupVersion::detect(db).await? {
-            SetupVersion::Current => ProblemColumns::for_current_setup(),
+            SetupVersion::Current => ProblemColumnsSql::for_current_setup(),
             SetupVersion::Release4 | SetupVersion::Release5 => released::problem_columns_from_detail(),
         })
     }
@@ -72,7 +72,7 @@ impl ProblemColumns {
     /// SQL for [`Problem::is_uncopied`](super::Problem::is_uncopied).
     pub(crate) fn is_uncopied_sql(&self) -> String {
         format!(
-            "(kind = '{UNREADABLE}' OR {})",
+            "(kind = '{KIND_UNREADABLE}' OR {})",
             self.has_cause_sql(ProblemCause::PasskeyTaken)
         )
     }
@@ -81,7 +81,7 @@ impl ProblemColumns {
     /// After the cutover, a difference is also accepted if all its field paths are in `$1`.
     pub(crate) fn is_accepted_sql(&self) -> String {
         format!(
-            "(accepted OR kind = '{DIFFERS}' AND ({} <@ $1::text[]) IS TRUE
+            "(accepted OR kind = '{KIND_DIFFERS}' AND ({} <@ $1::text[]) IS TRUE
               AND (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state))",
             self.paths
         )

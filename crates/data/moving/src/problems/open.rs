@@ -7,7 +7,7 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{DIFFERS, NO_RETRY, Problem, ProblemCause, ProblemColumns, STALE_ROW_WARNING, retry_collisions};
+use super::{KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql, STALE_ROW_WARNING, retry_collisions};
 use crate::{POLL_INTERVAL, RetryableResult, refusal};
 
 /// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
@@ -15,7 +15,7 @@ const SHOWN_PROBLEMS_MAX: i64 = 50;
 
 /// How long a difference between row and account may take to resolve itself. An example is the
 /// brief collision while two users swap their addresses.
-const TRANSIENT_DURATION_MAX: Duration = Duration::from_secs(2);
+const TRANSIENT_PROBLEM_DURATION_MAX: Duration = Duration::from_secs(2);
 
 /// The problems that are not accepted. In the methods, `accept` lists the field paths that are
 /// accepted for all users.
@@ -26,13 +26,13 @@ pub(crate) struct OpenProblems {
 
 impl OpenProblems {
     pub(crate) async fn read(db: &Client, accept: &[String]) -> RetryableResult<Self> {
-        let condition = format!("NOT {}", ProblemColumns::detect(db).await?.is_accepted_sql());
+        let condition = format!("NOT {}", ProblemColumnsSql::detect(db).await?.is_accepted_sql());
         OpenProblems::select(db, &condition, &[&accept]).await
     }
 
     /// The open problems that were first found no later than `time`.
     async fn read_found_before(db: &Client, accept: &[String], time: SystemTime) -> RetryableResult<Self> {
-        let is_accepted = ProblemColumns::detect(db).await?.is_accepted_sql();
+        let is_accepted = ProblemColumnsSql::detect(db).await?.is_accepted_sql();
         let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
         OpenProblems::select(db, &condition, &[&accept, &time]).await
     }
@@ -41,25 +41,25 @@ impl OpenProblems {
     pub(crate) async fn read_for_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
         let condition = format!(
             "NOT {} AND user_id = $2",
-            ProblemColumns::detect(db).await?.is_accepted_sql()
+            ProblemColumnsSql::detect(db).await?.is_accepted_sql()
         );
         OpenProblems::select(db, &condition, &[&accept, &id]).await
     }
 
     /// The open problems in which the account may be newer than the row.
     pub(crate) async fn read_where_account_may_be_newer(db: &Client) -> RetryableResult<Self> {
-        let is_merged = ProblemColumns::detect(db)
+        let is_merged = ProblemColumnsSql::detect(db)
             .await?
             .has_cause_sql(ProblemCause::Merged);
         let condition =
-            format!("NOT accepted AND (kind = '{DIFFERS}' OR try_time = {NO_RETRY} OR {is_merged})");
+            format!("NOT accepted AND (kind = '{KIND_DIFFERS}' OR try_time = {NEVER_RETRY_TIME_SQL} OR {is_merged})");
         OpenProblems::select(db, &condition, &[]).await
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> RetryableResult<Self> {
-        let facts = ProblemColumns::detect(db).await?;
+        let facts = ProblemColumnsSql::detect(db).await?;
         let sql = format!(
-            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NO_RETRY}
+            "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NEVER_RETRY_TIME_SQL}
                     THEN '; {STALE_ROW_WARNING}' ELSE '' END,
                     count(*) OVER (), coalesce({}, '{{}}'),
                     (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state)
@@ -87,7 +87,7 @@ impl OpenProblems {
     ) -> RetryableResult<Self> {
         catch_up().await?;
         let now = db.query_one("SELECT now()", &[]).await?.get(0);
-        let end = Instant::now() + TRANSIENT_DURATION_MAX;
+        let end = Instant::now() + TRANSIENT_PROBLEM_DURATION_MAX;
         let mut open = OpenProblems::read_found_before(db, accept, now).await?;
         let mut is_last = false;
         while open.count > 0 && !is_last {

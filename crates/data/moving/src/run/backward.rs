@@ -15,12 +15,12 @@ use holdfast_sinks::{Acknowledger, AttemptError, Error, ErrorKind};
 use holdfast_wire::convert::changes;
 
 use super::PeriodicChecks;
-use super::rewind::{FEED_IDLE_MAX, LastChange};
+use super::rewind::{FEED_IDLE_MAX, LastReplicatedChange};
 use crate::importer::Importer;
 use crate::problems::{self, OpenProblems};
-use crate::put_back::{self, PutBack};
+use crate::put_back::{self, PutBackStatement};
 use crate::queue;
-use crate::released::{InactiveTableUpdate, SetupVersion};
+use crate::released::{InactiveUsersUpdate, SetupVersion};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
@@ -29,8 +29,8 @@ use crate::{POLL_INTERVAL, RetryableResult, message_with_hint, protected, withhe
 /// A batch from the change feed is full once it reaches both limits below. A message has up to
 /// about 256 KiB, but under steady traffic only one change. Committing every few messages would
 /// then be too slow.
-const BATCH_MESSAGES: usize = 4;
-const BATCH_CHANGES: usize = 256;
+const FULL_BATCH_MESSAGES: usize = 4;
+const FULL_BATCH_CHANGES: usize = 256;
 
 /// Whether `cursor` is past the snapshot, and at or past `goal`.
 pub(crate) fn cursor_has_reached(cursor: &[u8], goal: &[u8]) -> bool {
@@ -60,7 +60,7 @@ impl Session<'_> {
             Box::pin(self.fill_protected_list(state)).await?;
         }
         if state.phase == Phase::Switched {
-            self.queue_differing_bans().await?;
+            self.queue_users_with_differing_bans().await?;
         }
         let acknowledger = self.migration.register_consumer().await?;
         let ended = tokio::select! {
@@ -84,7 +84,7 @@ impl Session<'_> {
                 kind: ErrorKind::Cluster(cause),
                 ..
             })) if cause.violations.iter().any(|wrong| wrong.field == "cursor") => {
-                self.invalidate_after_rewind().await
+                self.invalidate_verification_and_cursor().await
             }
             ended => ended,
         }
@@ -92,7 +92,7 @@ impl Session<'_> {
 
     async fn follow_feed(&self, first: &State, acknowledger: &Acknowledger) -> RetryableResult<()> {
         let Session { db, migration, .. } = self;
-        let mut put_back = PutBack::prepare(db, &migration.settings).await?;
+        let mut put_back = PutBackStatement::prepare(db, &migration.settings).await?;
         let mut comparer = Importer::new(migration, None);
         let goal = match first.phase {
             Phase::Closing => Some(migration.end_of_feed().await?.cursor),
@@ -105,7 +105,7 @@ impl Session<'_> {
             }
             None => stream::pending().boxed_local(),
         };
-        self.require_no_rewind(first).await?;
+        self.require_cluster_not_rewound(first).await?;
         let (mut checks, mut last_response) = (PeriodicChecks::new(), Instant::now());
         loop {
             let state = State::read(db).await?;
@@ -133,11 +133,11 @@ impl Session<'_> {
             }
             if let Ok(Some(message)) = tokio::time::timeout(POLL_INTERVAL, feed.next()).await {
                 if last_response.elapsed() > FEED_IDLE_MAX {
-                    self.require_no_rewind(&state).await?;
+                    self.require_cluster_not_rewound(&state).await?;
                 }
                 last_response = Instant::now();
                 let (mut all, mut messages) = (message?, 1);
-                while (messages < BATCH_MESSAGES || all.changes.len() < BATCH_CHANGES)
+                while (messages < FULL_BATCH_MESSAGES || all.changes.len() < FULL_BATCH_CHANGES)
                     && let Some(Some(message)) = feed.next().now_or_never()
                 {
                     messages += 1;
@@ -145,15 +145,15 @@ impl Session<'_> {
                     all.changes.extend(message.changes);
                     (all.cursor, all.complete_time) = (message.cursor, message.complete_time);
                 }
-                Box::pin(self.commit_changes(&mut put_back, &mut comparer, &state, all, acknowledger))
+                Box::pin(self.commit_changes_to_source(&mut put_back, &mut comparer, &state, all, acknowledger))
                     .await?;
             }
         }
     }
 
-    async fn commit_changes(
+    async fn commit_changes_to_source(
         &self,
-        put_back: &mut PutBack,
+        put_back: &mut PutBackStatement,
         comparer: &mut Importer<'_>,
         state: &State,
         mut message: v1::WatchAccountsResponse,
@@ -170,20 +170,20 @@ impl Session<'_> {
                     v1::ChangeKind::Snapshot | v1::ChangeKind::ItemsChanged
                 )
             })
-            .map(LastChange::of_change);
+            .map(LastReplicatedChange::of_change);
         let protected = self.protections_for_changes(&message.changes).await?;
         self.treat_settled_as_snapshot(&mut message.changes, &protected);
-        Box::pin(self.keep_differing_fields(comparer, &mut message.changes)).await?;
-        let withheld = self.withhold_changes(&mut message.changes, &protected);
+        Box::pin(self.limit_changes_to_differing_fields(comparer, &mut message.changes)).await?;
+        let withheld = self.withhold_changes_to_protected_rows(&mut message.changes, &protected);
         let reasons = self.restrict_revived_accounts(&withheld, &protected).await?;
-        self.add_changes_for_purged_survivors(&mut message.changes, &withheld)
+        self.add_merge_events_of_purged_survivors(&mut message.changes, &withheld)
             .await?;
         let ids: Vec<String> = (message.changes.iter().chain(&withheld))
             .map(|change| self.source_user_id(change))
             .collect();
         let [changed, withheld] =
-            [&message.changes, &withheld].map(|changes| self.users_with_deliberate_changes(changes));
-        let inactive_update = InactiveTableUpdate::from_changes(self, &message.changes);
+            [&message.changes, &withheld].map(|changes| self.users_with_non_automatic_changes(changes));
+        let inactive_update = InactiveUsersUpdate::from_changes(self, &message.changes);
         let calls = Box::pin(put_back.build_arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -210,12 +210,12 @@ impl Session<'_> {
     }
 
     pub(crate) fn source_user_id(&self, change: &v1::AccountChange) -> String {
-        self.view.source_id(&account_id(&change.name))
+        self.view.id_in_source_format(&account_id(&change.name))
     }
 
     /// Limits the changes of a snapshot to the fields that differ, and drops those of equal
     /// accounts.
-    async fn keep_differing_fields(
+    async fn limit_changes_to_differing_fields(
         &self,
         comparer: &mut Importer<'_>,
         changes: &mut Vec<v1::AccountChange>,

@@ -13,9 +13,9 @@ use holdfast_formats::providers::ConvertedSourceRow;
 use tokio::time::Instant;
 
 use super::PeriodicChecks;
-use super::rewind::{FEED_IDLE_MAX, LastChange};
+use super::rewind::{FEED_IDLE_MAX, LastReplicatedChange};
 use crate::importer::Importer;
-use crate::problems::{self, COLLISION, OpenProblems, Problem};
+use crate::problems::{self, KIND_COLLISION, OpenProblems, Problem};
 use crate::queue;
 use crate::released::SetupVersion;
 use crate::session::Session;
@@ -49,7 +49,7 @@ impl Session<'_> {
         deletions: &mut RecentDeletions,
     ) -> RetryableResult<()> {
         self.store_conversion_id().await?;
-        self.require_no_rewind(&State::read(self.db).await?).await?;
+        self.require_cluster_not_rewound(&State::read(self.db).await?).await?;
         let mut forward = ForwardReplicator {
             session: self,
             writer: Importer::new(self.migration, Some(generation)),
@@ -74,7 +74,7 @@ impl Session<'_> {
                 if realm::is_switched(&realm) || !Box::pin(checks.run_checks(self, &state)).await? {
                     return Ok(());
                 }
-                realm::require_deletion_grace(&realm)?;
+                realm::require_min_deletion_grace(&realm)?;
                 problems::queue_retries(self.db).await?;
             }
             if !Box::pin(forward.import_next_batch(&state)).await? {
@@ -113,7 +113,7 @@ impl Session<'_> {
         let accounts = found.results.iter().filter_map(|result| result.account.as_ref());
         let deleted = accounts
             .filter(|one| one.state() == v1::AccountState::PendingDeletion)
-            .map(|one| self.view.source_id(&one.account_id))
+            .map(|one| self.view.id_in_source_format(&one.account_id))
             .collect();
         let holders = found.results.into_iter().filter_map(|result| {
             let (holder, kind) = (result.account?.account_id, result.matched_identifier?.kind());
@@ -121,14 +121,14 @@ impl Session<'_> {
         });
         let holders: Vec<String> = holders.collect();
         if !holders.is_empty() {
-            problem.detail = problems::detail_with_losses(Some(holders.join(", ")), user);
+            problem.detail = problems::describe_rejection_and_losses(Some(holders.join(", ")), user);
         }
         Ok(deleted)
     }
 
     /// Queues the deleted accounts that still hold this user's passkeys. Copying them frees the
     /// passkeys.
-    async fn queue_passkey_holders(&self, item: &v1::ImportItem) -> RetryableResult<()> {
+    async fn queue_deleted_passkey_holders(&self, item: &v1::ImportItem) -> RetryableResult<()> {
         let Session {
             db, view, migration, ..
         } = self;
@@ -150,7 +150,7 @@ impl Session<'_> {
                 found => found?,
             };
             if holder.state() == v1::AccountState::PendingDeletion {
-                queue::add(db, &[view.source_id(&account_id(&holder.name))], false).await?;
+                queue::add(db, &[view.id_in_source_format(&account_id(&holder.name))], false).await?;
             }
         }
         Ok(())
@@ -172,11 +172,11 @@ impl ForwardReplicator<'_> {
         let Page { mut users, last } = self.page.take().unwrap_or_default();
         let copied = users.len() as i64;
         users.extend(view.read_users(db, &entries.changed).await?);
-        hidden::treat_as_soft_deleted(db, &mut users).await?;
+        hidden::mark_hidden_users_soft_deleted(db, &mut users).await?;
         let reads_page =
             !state.is_copied && !is_copied && !entries.is_full() && Instant::now() >= self.next_page_time;
         if reads_page {
-            self.next_page_time = view.next_page_time();
+            self.next_page_time = view.earliest_next_page_time();
         }
         let after = last.as_deref().or(state.copied_through.as_deref());
         let next_page = async {
@@ -210,9 +210,9 @@ impl ForwardReplicator<'_> {
                 .last_response
                 .is_none_or(|last_response| last_response.elapsed() > FEED_IDLE_MAX)
         {
-            self.session.require_no_rewind(state).await?;
+            self.session.require_cluster_not_rewound(state).await?;
         }
-        self.limit_deletions(users).await?;
+        self.enforce_deletion_rate_limit(users).await?;
         let mut results = self.writer.send(users).await?;
         if !users.is_empty() {
             self.last_response = Some(Instant::now());
@@ -220,7 +220,7 @@ impl ForwardReplicator<'_> {
         // Retry collisions once, because a later item of this batch may have released the
         // identifier.
         let mut collided = problems::from_results(users, &results);
-        collided.retain(|problem| problem.kind == COLLISION);
+        collided.retain(|problem| problem.kind == KIND_COLLISION);
         for problem in &collided {
             results.remove(&problem.user_id);
         }
@@ -233,7 +233,7 @@ impl ForwardReplicator<'_> {
             .filter(|result| result.code == 0)
             .max_by_key(|result| result.index);
         self.session
-            .store_last_change(state, last.map(LastChange::of_result))
+            .store_last_change(state, last.map(LastReplicatedChange::of_result))
             .await?;
         let mut found = problems::from_results(users, &results);
         let mut to_restrict = Users::new();
@@ -259,21 +259,21 @@ impl ForwardReplicator<'_> {
         self.writer.send(&to_restrict).await?;
         for (id, result) in &results {
             if let (v1::Reason::CredentialExists, User::Present(user)) = (result.reason(), &users[id]) {
-                Box::pin(self.session.queue_passkey_holders(&user.item)).await?;
+                Box::pin(self.session.queue_deleted_passkey_holders(&user.item)).await?;
             }
         }
         // Look for merged accounts only after the initial copy, because the reads would slow it
         // down. The verification after the copy finds the earlier ones.
         if state.is_copied {
-            Box::pin(self.session.mark_merged_problems(&mut found)).await?;
+            Box::pin(self.session.mark_problems_caused_by_merge(&mut found)).await?;
         }
         problems::store(self.session.db, users, &found, true).await?;
-        protected::update_from_problems(self.session.db, users, &found, false).await
+        protected::update_protected_list_from_problems(self.session.db, users, &found, false).await
     }
 
     /// Fails if importing these users would exceed `deletions_per_minute_max`. Absent users without
     /// an account do not count as deletions.
-    async fn limit_deletions(&mut self, users: &Users) -> RetryableResult<()> {
+    async fn enforce_deletion_rate_limit(&mut self, users: &Users) -> RetryableResult<()> {
         let absent = users
             .iter()
             .filter(|(_, user)| matches!(user, User::Absent { .. }));
@@ -292,7 +292,7 @@ impl ForwardReplicator<'_> {
             return Ok(());
         }
         Err(refusal(
-            problems::store_vanished_problems(self.session.db, &ids, count).await?,
+            problems::store_vanished_user_problems(self.session.db, &ids, count).await?,
             "fix the view if it hides them; if they were deleted, raise deletions_per_minute_max",
         ))
     }
@@ -305,7 +305,7 @@ impl ForwardReplicator<'_> {
             .query_one("SELECT pg_current_wal_flush_lsn()::text", &[])
             .await?
             .get(0);
-        self.session.require_no_rewind(&state).await?;
+        self.session.require_cluster_not_rewound(&state).await?;
         let mut has_retried = false;
         loop {
             let now = State::read(db).await?;

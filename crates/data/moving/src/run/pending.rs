@@ -15,23 +15,23 @@ use prost_types::Timestamp;
 
 use crate::RetryableResult;
 use crate::importer::ImportResults;
-use crate::problems::{self, DIFFERS, ProblemColumns};
+use crate::problems::{self, KIND_DIFFERS, ProblemColumnsSql};
 use crate::session::Session;
 use crate::view::Users;
 
 /// How many histories of accounts are read at once.
-const HISTORY_READS_MAX: usize = 16;
+const CONCURRENT_HISTORY_READS_MAX: usize = 16;
 
 /// The pending changes of one account.
 #[derive(Default)]
-struct PendingChanges {
+struct UnreplicatedChanges {
     fields: BTreeSet<String>,
     /// Whether a pending change creates, deletes or merges the account, which can affect every
     /// field.
     has_lifecycle: bool,
 }
 
-impl PendingChanges {
+impl UnreplicatedChanges {
     fn affects(&self, path: &str) -> bool {
         self.has_lifecycle || self.fields.contains(problems::top_level_field(path))
     }
@@ -41,7 +41,7 @@ impl Session<'_> {
     /// Removes from `results` the differences that changes after `complete_time` may explain, and
     /// returns the IDs of those users. If a user's stored problem must stay unchanged, the user is
     /// also removed from `users`.
-    pub(super) async fn ignore_lag_differences(
+    pub(super) async fn ignore_differences_due_to_lag(
         &self,
         users: &mut Users,
         results: &mut ImportResults,
@@ -49,21 +49,21 @@ impl Session<'_> {
     ) -> RetryableResult<BTreeSet<String>> {
         let complete_time = json::time(complete_time).map_err(Error::invalid)?;
         let mut differing: BTreeMap<String, Vec<String>> = (results.iter())
-            .filter(|(_, result)| problems::kind_of_rejection(result) == DIFFERS)
+            .filter(|(_, result)| problems::kind_of_rejection(result) == KIND_DIFFERS)
             .map(|(id, result)| (id.clone(), problems::differing_path_list(result)))
             .collect();
         if differing.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let kept = self.problems_to_keep(&Vec::from_iter(differing.keys())).await?;
+        let kept = self.accepted_or_uncopied_problems(&Vec::from_iter(differing.keys())).await?;
         // Skip new differences that the setting `accept` covers. Millions of users may have them,
         // and each would cost a read of the account's history.
         let accept = &self.migration.settings.accept;
         differing
             .retain(|id, paths| kept.contains_key(id) || paths.iter().any(|path| !accept.contains(path)));
         let histories =
-            stream::iter(differing.keys()).map(|id| Box::pin(self.pending_changes(id, complete_time)));
-        let all: Vec<PendingChanges> = histories.buffered(HISTORY_READS_MAX).try_collect().await?;
+            stream::iter(differing.keys()).map(|id| Box::pin(self.unreplicated_changes(id, complete_time)));
+        let all: Vec<UnreplicatedChanges> = histories.buffered(CONCURRENT_HISTORY_READS_MAX).try_collect().await?;
         let mut lagging = BTreeSet::new();
         for ((id, mut paths), pending) in differing.into_iter().zip(all) {
             if !paths.iter().any(|path| pending.affects(path)) {
@@ -93,11 +93,11 @@ impl Session<'_> {
     /// The problems of these users that a partial comparison must not replace, because they are
     /// accepted or their rows were never copied. For each, returns whether the row was never
     /// copied, and the differing paths.
-    async fn problems_to_keep(
+    async fn accepted_or_uncopied_problems(
         &self,
         ids: &[&String],
     ) -> RetryableResult<BTreeMap<String, (bool, Vec<String>)>> {
-        let facts = ProblemColumns::detect(self.db).await?;
+        let facts = ProblemColumnsSql::detect(self.db).await?;
         let (is_uncopied, paths) = (facts.is_uncopied_sql(), facts.paths);
         let sql = format!(
             "SELECT user_id, {is_uncopied}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
@@ -110,14 +110,14 @@ impl Session<'_> {
             .collect())
     }
 
-    async fn pending_changes(&self, id: &str, complete_time: Timestamp) -> RetryableResult<PendingChanges> {
+    async fn unreplicated_changes(&self, id: &str, complete_time: Timestamp) -> RetryableResult<UnreplicatedChanges> {
         let migration = self.migration;
         let mut request = v1::ListAccountChangesRequest {
             name: format!("{}/accounts/{id}", migration.realm),
             ..Default::default()
         };
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (complete_time.seconds, complete_time.nanos);
-        let mut pending = PendingChanges::default();
+        let mut pending = UnreplicatedChanges::default();
         loop {
             let page = match migration
                 .client

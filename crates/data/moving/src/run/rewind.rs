@@ -22,7 +22,7 @@ pub(super) const FEED_IDLE_MAX: Duration = Duration::from_secs(6);
 
 /// The last change that was replicated, in either direction.
 #[derive(PartialEq)]
-pub(super) struct LastChange {
+pub(super) struct LastReplicatedChange {
     name: String,
     revision: u64,
     /// The time of the change. Empty before the switch, when only the move writes, so that the
@@ -30,9 +30,9 @@ pub(super) struct LastChange {
     time: String,
 }
 
-impl LastChange {
+impl LastReplicatedChange {
     pub(super) fn of_result(result: &v1::ImportItemResult) -> Self {
-        LastChange {
+        LastReplicatedChange {
             name: result.name.clone(),
             revision: result.revision,
             time: String::new(),
@@ -40,7 +40,7 @@ impl LastChange {
     }
 
     pub(super) fn of_change(change: &v1::AccountChange) -> Self {
-        LastChange {
+        LastReplicatedChange {
             name: change.name.clone(),
             revision: change.revision,
             time: change.change_time.map(time_text).unwrap_or_default(),
@@ -55,7 +55,7 @@ impl LastChange {
             .as_ref()?
             .strip_suffix(state.target.as_ref()?)?
             .split(' ');
-        Some(LastChange {
+        Some(LastReplicatedChange {
             name: words.next()?.to_owned(),
             revision: words.next()?.parse().ok()?,
             time: words.next()?.to_owned(),
@@ -67,9 +67,9 @@ impl Session<'_> {
     pub(super) async fn store_last_change(
         &self,
         state: &State,
-        last: Option<LastChange>,
+        last: Option<LastReplicatedChange>,
     ) -> RetryableResult<()> {
-        if let Some(LastChange { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
+        if let Some(LastReplicatedChange { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
                 .execute(sql, &[&format!("{name} {revision} {time} ")])
@@ -79,19 +79,19 @@ impl Session<'_> {
     }
 
     /// Fails with a transient error if the cluster has been rewound.
-    pub(crate) async fn require_no_rewind(&self, state: &State) -> RetryableResult<()> {
-        let is_there = match LastChange::from_state(state) {
+    pub(crate) async fn require_cluster_not_rewound(&self, state: &State) -> RetryableResult<()> {
+        let is_there = match LastReplicatedChange::from_state(state) {
             Some(witness) => Box::pin(self.cluster_has_change(&witness)).await?,
             None => true,
         };
-        match is_there && !Box::pin(self.cursor_skips_change(state)).await? {
+        match is_there && !Box::pin(self.cursor_would_skip_change(state)).await? {
             true => Ok(()),
-            false => self.invalidate_after_rewind().await,
+            false => self.invalidate_verification_and_cursor().await,
         }
     }
 
     /// Invalidates the verification and the cursor, and fails with a transient error.
-    pub(super) async fn invalidate_after_rewind(&self) -> RetryableResult<()> {
+    pub(super) async fn invalidate_verification_and_cursor(&self) -> RetryableResult<()> {
         let clear = State::read(self.db)
             .await?
             .witness
@@ -111,7 +111,7 @@ impl Session<'_> {
 
     /// Whether the cluster has this change. Also `true` if the change is older than the retained
     /// history.
-    async fn cluster_has_change(&self, witness: &LastChange) -> RetryableResult<bool> {
+    async fn cluster_has_change(&self, witness: &LastReplicatedChange) -> RetryableResult<bool> {
         let (migration, name) = (self.migration, &witness.name);
         let request = v1::GetAccountRequest {
             name: name.clone(),
@@ -144,7 +144,7 @@ impl Session<'_> {
                 .iter()
                 .find(|change| change.revision <= witness.revision)
             {
-                Some(change) => return Ok(LastChange::of_change(change) == *witness),
+                Some(change) => return Ok(LastReplicatedChange::of_change(change) == *witness),
                 None if page.next_page_token.is_empty() => return Ok(true),
                 None => request.page_token = page.next_page_token,
             }
@@ -152,7 +152,7 @@ impl Session<'_> {
     }
 
     /// Whether resuming from the cursor would skip a change that is later than `complete_time`.
-    async fn cursor_skips_change(&self, state: &State) -> RetryableResult<bool> {
+    async fn cursor_would_skip_change(&self, state: &State) -> RetryableResult<bool> {
         let (Some(cursor @ [_, ..]), Some(time)) = (state.cursor.as_deref(), &state.complete_time) else {
             return Ok(false);
         };
@@ -171,7 +171,7 @@ impl Session<'_> {
     }
 
     /// The first change of a stream that is later than `time`, if there is one yet.
-    async fn first_change_after(&self, start: Start, time: Timestamp) -> RetryableResult<Option<LastChange>> {
+    async fn first_change_after(&self, start: Start, time: Timestamp) -> RetryableResult<Option<LastReplicatedChange>> {
         let end = self.migration.end_of_feed().await?.cursor;
         let mut watch = self.migration.watch_from(Some(start)).await?;
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (time.seconds, time.nanos);
@@ -182,7 +182,7 @@ impl Session<'_> {
                 .iter()
                 .find(|change| change.change_time.is_some_and(is_later));
             if first.is_some() || cursor_has_reached(&message.cursor, &end) {
-                return Ok(first.map(LastChange::of_change));
+                return Ok(first.map(LastReplicatedChange::of_change));
             }
         }
     }

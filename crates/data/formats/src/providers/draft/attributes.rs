@@ -7,8 +7,8 @@ use serde_json::Value;
 use super::{AccountDraft, yaml};
 use crate::json::{self, AttributeForm};
 use crate::providers::fields::{self, Fields, is_empty};
-use crate::providers::left_out::NO_FIELD_REASON;
-use crate::providers::suspect::{self, Suspicion};
+use crate::providers::left_out::NO_MATCHING_FIELD_REASON;
+use crate::providers::suspect::{self, SuspectedContent};
 use crate::providers::{keys, names};
 
 impl AccountDraft {
@@ -21,7 +21,7 @@ impl AccountDraft {
     ) -> Result<(), String> {
         for name in bookkeeping {
             if let Some(value) = fields.take(name) {
-                self.rest.leave_out(name, &value, NO_FIELD_REASON);
+                self.rest.leave_out(name, &value, NO_MATCHING_FIELD_REASON);
             }
         }
         fields
@@ -34,7 +34,7 @@ impl AccountDraft {
     pub(in crate::providers) fn add_field(&mut self, name: &str, value: Value) -> Result<(), String> {
         let mapping = self.mapping.clone();
         let taken = match (mapping.mark_seen_and_get_meaning(name), value) {
-            (Some(meaning), value) => self.add_value(meaning, name, value),
+            (Some(meaning), value) => self.add_value_with_meaning(meaning, name, value),
             (None, Value::Object(fields)) => {
                 let mut fields = fields.into_iter();
                 return fields
@@ -81,16 +81,16 @@ impl AccountDraft {
         let known = self.suspects.len();
         for (name, mut value) in fields.into_remaining() {
             let name = format!("{path}{name}");
-            self.screen_nested_field(&name, &mut value)
+            self.screen_or_map_nested_field(&name, &mut value)
                 .map_err(|why| format!("{name}: {why}"))?;
-            self.rest.leave_out(&name, &value, NO_FIELD_REASON);
+            self.rest.leave_out(&name, &value, NO_MATCHING_FIELD_REASON);
         }
         // Do not report random-looking values as ambiguous here, because these fields are not
         // stored.
         let new = self.suspects.split_off(known);
         let new = new
             .into_iter()
-            .filter(|(_, suspicion)| *suspicion != Suspicion::Random);
+            .filter(|(_, suspicion)| *suspicion != SuspectedContent::Random);
         self.suspects.extend(new);
         Ok(())
     }
@@ -108,7 +108,7 @@ impl AccountDraft {
                 let mut removed = Vec::new();
                 for (field, value) in fields.iter_mut() {
                     let own = label.as_ref().filter(|_| field.eq_ignore_ascii_case("value"));
-                    if self.screen_nested_field(&format!("{name}.{}", own.unwrap_or(field)), value)? {
+                    if self.screen_or_map_nested_field(&format!("{name}.{}", own.unwrap_or(field)), value)? {
                         removed.push(field.clone());
                     }
                 }
@@ -131,8 +131,8 @@ impl AccountDraft {
                 }
             }
             Value::String(text) if yaml::is_yaml(text) => {
-                *text = self.screen_yaml(name, text)?;
-                if suspect::is_suspicious_container(name) {
+                *text = self.screen_yaml_for_secrets(name, text)?;
+                if suspect::is_suspicious_list_or_object(name) {
                     self.screen_scalar_for_secrets(name, value);
                 }
             }
@@ -142,7 +142,7 @@ impl AccountDraft {
     }
 
     /// Checks each value in a YAML text for secrets. Returns the lines that had nothing to remove.
-    fn screen_yaml(&mut self, name: &str, text: &str) -> Result<String, String> {
+    fn screen_yaml_for_secrets(&mut self, name: &str, text: &str) -> Result<String, String> {
         let mut kept = String::new();
         for line in yaml::parse_lines(name, text) {
             let mut is_harmless = true;
@@ -154,7 +154,7 @@ impl AccountDraft {
                     .mark_seen_and_get_meaning(&path)
                     .filter(|_| path != name)
                 {
-                    Some(meaning) => self.add_value(meaning, &path, value.take())?,
+                    Some(meaning) => self.add_value_with_meaning(meaning, &path, value.take())?,
                     None => self.screen_scalar_for_secrets(&path, &mut value),
                 }
                 is_harmless &= !value.is_null();
@@ -167,10 +167,10 @@ impl AccountDraft {
     }
 
     /// Checks a nested field for secrets and mapped values. Returns whether it was removed.
-    fn screen_nested_field(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
+    fn screen_or_map_nested_field(&mut self, name: &str, value: &mut Value) -> Result<bool, String> {
         let was_null = value.is_null();
         match self.mapping.clone().mark_seen_and_get_meaning(name) {
-            Some(meaning) => self.add_value(meaning, name, value.take())?,
+            Some(meaning) => self.add_value_with_meaning(meaning, name, value.take())?,
             None => self.screen_for_secrets(name, value)?,
         }
         Ok(value.is_null() && !was_null)
@@ -199,16 +199,16 @@ impl AccountDraft {
         self.rest.findings.push((name.to_owned(), suspicion));
         let name = keys::truncate_at_token_like_key(name);
         match suspicion {
-            Suspicion::Totp => self.add_totp(name, text.trim()),
-            Suspicion::RecoveryCodes => self.add_recovery_code(name, text.trim()),
-            Suspicion::Secret => self.rest.leave_out_secret(name),
+            SuspectedContent::Totp => self.add_totp(name, text.trim()),
+            SuspectedContent::RecoveryCodes => self.add_recovery_code(name, text.trim()),
+            SuspectedContent::Secret => self.rest.leave_out_secret(name),
             // Remove the value now: a secret must not be stored even if no ambiguity is reported
             // later.
-            Suspicion::Password | Suspicion::Factor | Suspicion::TotpLikeValue => {
+            SuspectedContent::Password | SuspectedContent::Factor | SuspectedContent::TotpLikeValue => {
                 self.rest.leave_out_secret(name);
                 self.suspects.push((name.to_owned(), suspicion));
             }
-            Suspicion::LoginBlock | Suspicion::Random => {
+            SuspectedContent::LoginBlock | SuspectedContent::Random => {
                 return self.suspects.push((name.to_owned(), suspicion));
             }
         }
@@ -225,7 +225,7 @@ impl AccountDraft {
         let attributes = &mut self.account.attributes;
         let mut free = names::to_attribute_name(name);
         if attributes.contains_key(&free) {
-            free = names::suffixed_attribute_name(name);
+            free = names::attribute_name_with_hash_suffix(name);
             self.rest.note(
                 name,
                 "another field has the same name, so the attribute's name has a suffix",

@@ -13,19 +13,19 @@ use v1::credential::Value;
 use super::AccountDraft;
 use crate::json::{self, CredentialJson};
 use crate::providers::credential::{self, Credential};
-use crate::providers::meaning::Meaning;
+use crate::providers::meaning::FieldMeaning;
 use crate::providers::password::{self, HashError, HashParts};
-use crate::providers::suspect::{AmbiguousField, Suspicion};
+use crate::providers::suspect::{AmbiguousField, SuspectedContent};
 use crate::providers::{guess, login_block, names};
 use crate::table::cell;
 use crate::text::quoted;
 
 /// The code of the restriction for an account whose second factor could not be imported.
-const SECOND_FACTOR_LOST: &str = "second_factor_lost";
+const SECOND_FACTOR_LOST_CODE: &str = "second_factor_lost";
 
 /// What is known about a user's second factors.
 #[derive(Default)]
-pub(super) struct SecondFactors {
+pub(super) struct SecondFactorEvidence {
     /// A field that shows that the user has a second factor.
     shown_by: Option<String>,
     /// Whether a second factor has been reported as lost, because it cannot be stored.
@@ -74,7 +74,7 @@ impl AccountDraft {
     }
 
     fn is_ignored(&self, field: &str) -> bool {
-        self.mapping.mark_seen_and_get_meaning(field) == Some(&Meaning::Ignore)
+        self.mapping.mark_seen_and_get_meaning(field) == Some(&FieldMeaning::Ignore)
     }
 
     /// Records that a credential cannot be stored. It does not count as lost if
@@ -193,12 +193,12 @@ impl AccountDraft {
     /// Handles a status column in a row that was joined with a table of second factors. Returns
     /// `false` if the value does not describe the second factor, and so may be the account's
     /// status.
-    pub(super) fn add_factor_status(&mut self, text: &str) -> bool {
+    pub(super) fn try_add_second_factor_status(&mut self, text: &str) -> bool {
         let is_only_sign = self
             .factors
             .shown_by
             .as_deref()
-            .is_none_or(guess::is_factor_type_column);
+            .is_none_or(guess::is_second_factor_type_column);
         let has_factor = self.factors.shown_by.is_some() || self.factors.secret.is_some();
         let is_unfinished = ["unverified", "unconfirmed"].contains(&names::normalize(text).as_str());
         if !(is_unfinished && has_factor && is_only_sign) {
@@ -238,7 +238,7 @@ impl AccountDraft {
 
     /// Adds the credentials whose parts were in several fields. Returns the kinds of suspicious
     /// fields that need not be reported, because a known field has supplied that credential.
-    pub(super) fn finish_credentials(&mut self) -> Vec<Suspicion> {
+    pub(super) fn finish_credentials(&mut self) -> Vec<SuspectedContent> {
         self.finish_password();
         let is_unused = self.factors.is_off && self.factors.shown_by.is_none();
         let unused = "the user has not turned the second factor on";
@@ -265,7 +265,7 @@ impl AccountDraft {
             None => {}
         }
         if self.mapping.without_credentials {
-            return vec![Suspicion::Password, Suspicion::Factor, Suspicion::TotpLikeValue];
+            return vec![SuspectedContent::Password, SuspectedContent::Factor, SuspectedContent::TotpLikeValue];
         }
         let has = |is: fn(&Value) -> bool| self.rest.credentials.iter().any(|one| is(&one.value));
         let has_password = has(|value| matches!(value, Value::PasswordHash(_)));
@@ -273,12 +273,12 @@ impl AccountDraft {
         let has_app = has(|value| matches!(value, Value::Totp(_)));
         let shown_by = self.factors.shown_by.take();
         if let Some(field) = shown_by.as_ref().filter(|_| !has_factor) {
-            self.restrict_for_lost_factor(field);
+            self.restrict_for_lost_second_factor(field);
         }
         let settled = [
-            (Suspicion::Password, has_password),
-            (Suspicion::TotpLikeValue, has_app || is_unused),
-            (Suspicion::Factor, has_factor || is_unused || shown_by.is_some()),
+            (SuspectedContent::Password, has_password),
+            (SuspectedContent::TotpLikeValue, has_app || is_unused),
+            (SuspectedContent::Factor, has_factor || is_unused || shown_by.is_some()),
         ];
         settled
             .into_iter()
@@ -320,8 +320,8 @@ impl AccountDraft {
         }
     }
 
-    fn restrict_for_lost_factor(&mut self, field: &str) {
-        self.restrict(field, SECOND_FACTOR_LOST);
+    fn restrict_for_lost_second_factor(&mut self, field: &str) {
+        self.restrict(field, SECOND_FACTOR_LOST_CODE);
         let what = match self.factors.is_lost {
             true => "was the user's only second factor",
             false => "shows that the user has a second factor, but the file lacks its secret",
@@ -332,7 +332,7 @@ impl AccountDraft {
             false => "",
         };
         let why = format!(
-            "{what}, so the account has the restriction {SECOND_FACTOR_LOST}. Lift it when the user has a new one, \
+            "{what}, so the account has the restriction {SECOND_FACTOR_LOST_CODE}. Lift it when the user has a new one, \
              or add --map {ignore} to let such users in without{price}"
         );
         self.report_lost_credential(field, &why);

@@ -31,7 +31,7 @@ impl AccountDraft {
             return;
         }
         match canonicalize(kind, &format!("{value}.example"), "", &RealmConfig::default()) {
-            Ok(_) => self.demote_identifier(kind, "email", value),
+            Ok(_) => self.demote_identifier_to_attribute(kind, "email", value),
             Err(_) => self.add_unvalidated_identifier(kind, "", value, verified),
         }
     }
@@ -41,7 +41,7 @@ impl AccountDraft {
     pub(in crate::providers) fn add_phone(&mut self, value: &str, verified: bool, login: bool) {
         let count = self.rest.claims.len();
         match self.add_identifier(IdentifierKind::Phone, "", value, verified) {
-            None => self.demote_identifier(IdentifierKind::Phone, "phone_number", value),
+            None => self.demote_identifier_to_attribute(IdentifierKind::Phone, "phone_number", value),
             Some(at) if at == count && !login => {
                 self.account.identifiers[at].login_enabled = Some(false);
             }
@@ -56,14 +56,14 @@ impl AccountDraft {
             "phone" if self.mapping.omits_plus => {
                 self.add_phone(&restore_plus_prefix(value.to_owned()), verified, true)
             }
-            "phone" => self.add_table_phone(value, verified),
-            _ => self.add_table_username(value, verified),
+            "phone" => self.add_possibly_national_phone(value, verified),
+            _ => self.add_username_from_table(value, verified),
         }
     }
 
     /// Adds a phone number that may lack its country code. If the realm has no default phone
     /// region, such a number is sent unvalidated, so that the cluster's error asks for a region.
-    fn add_table_phone(&mut self, value: &str, verified: bool) {
+    fn add_possibly_national_phone(&mut self, value: &str, verified: bool) {
         const PHONE_DIGITS_MIN: usize = 4;
         let is_national = !value.starts_with('+')
             && !value.contains(char::is_alphabetic)
@@ -106,12 +106,12 @@ impl AccountDraft {
     /// become identifiers of their own kind. Any other name that Holdfast does not allow becomes an
     /// external identifier of the realm's `username_issuer`, or else an attribute.
     pub(in crate::providers) fn add_username(&mut self, value: &str) {
-        self.add_table_username(value, false);
+        self.add_username_from_table(value, false);
     }
 
     /// Like [`AccountDraft::add_username`]. `verified` is ignored if the name is an email or a
     /// phone number.
-    fn add_table_username(&mut self, value: &str, verified: bool) {
+    fn add_username_from_table(&mut self, value: &str, verified: bool) {
         let kind = match value {
             _ if value.contains('@') => IdentifierKind::Email,
             _ if value.starts_with('+') => IdentifierKind::Phone,
@@ -136,7 +136,7 @@ impl AccountDraft {
                 .rest
                 .note("username", "it became an external identifier, and still logs in");
         }
-        self.demote_identifier(kind, "username", value);
+        self.demote_identifier_to_attribute(kind, "username", value);
     }
 
     /// Adds an external identifier from a table. Tables give no verification, so it is unverified.
@@ -149,7 +149,7 @@ impl AccountDraft {
         }
     }
 
-    fn demote_identifier(&mut self, kind: IdentifierKind, name: &str, value: &str) {
+    fn demote_identifier_to_attribute(&mut self, kind: IdentifierKind, name: &str, value: &str) {
         self.demoted
             .get_or_insert_with(|| new_identifier(kind, "", value));
         let why = "it is not a valid identifier, so it became an attribute and cannot be used to log in";

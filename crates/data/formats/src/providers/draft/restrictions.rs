@@ -6,7 +6,7 @@ use super::AccountDraft;
 use crate::json::RestrictionJson;
 use crate::providers::left_out::RESTRICTED_REMARK;
 use crate::providers::login_block::{self, LoginBlock, LoginEffect};
-use crate::providers::suspect::{self, AmbiguousField, Suspicion};
+use crate::providers::suspect::{self, AmbiguousField, SuspectedContent};
 
 /// What one field says about a restriction.
 pub(super) struct RestrictionField {
@@ -28,14 +28,14 @@ impl AccountDraft {
                 self.rest.note(name, what);
             }
             (LoginEffect::None, LoginBlock::Until(code)) if login_block::parse_flag(text) == Ok(true) => {
-                self.add_restriction_field(name, code, true, login_block::parse_time_in_latest_zone(text));
+                self.add_restriction_field(name, code, true, login_block::parse_time_assuming_westmost_zone(text));
             }
             (LoginEffect::None, _) => {}
             (LoginEffect::Restrict(code, end), LoginBlock::Until(_)) => {
                 self.add_restriction_field(name, &code, true, end)
             }
             (LoginEffect::Restrict(code, _), _) => {
-                self.add_restriction_field(name, &code, false, login_block::parse_time_in_latest_zone(text))
+                self.add_restriction_field(name, &code, false, login_block::parse_time_assuming_westmost_zone(text))
             }
             (LoginEffect::Deleted, _) => self.mark_deleted()?,
             (LoginEffect::Unknown, _) if self.mapping.is_confirmed => {
@@ -43,7 +43,7 @@ impl AccountDraft {
                     "`{text}` is no known status; name those that allow a login with active:VALUE,VALUE"
                 ));
             }
-            (LoginEffect::Unknown, _) => self.suspects.push((name.to_owned(), Suspicion::LoginBlock)),
+            (LoginEffect::Unknown, _) => self.suspects.push((name.to_owned(), SuspectedContent::LoginBlock)),
         }
         if (!self.mapping.is_confirmed || *bar == LoginBlock::ActiveUntil) && !suspect::is_secret(name) {
             self.add_attribute(name, Value::from(text));
@@ -81,7 +81,7 @@ impl AccountDraft {
         for sign in &restriction_fields {
             let end = match sign.is_end {
                 true => sign.time.clone(),
-                false => self.end_time_for_flag(sign, &restriction_fields),
+                false => self.end_time_for_ban_flag(sign, &restriction_fields),
             };
             let is_over = end.as_deref().is_some_and(login_block::has_passed);
             if !is_over {
@@ -100,7 +100,7 @@ impl AccountDraft {
     /// The end time of a ban whose flag and end are in separate columns, such as `banned` and
     /// `banned_until`. Locks are excluded: many programs have a lock flag that an operator sets,
     /// and an unrelated lockout time after failed logins.
-    fn end_time_for_flag(
+    fn end_time_for_ban_flag(
         &mut self,
         flag: &RestrictionField,
         restriction_fields: &[RestrictionField],

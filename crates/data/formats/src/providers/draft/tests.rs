@@ -8,7 +8,7 @@ use crate::providers::tests::{describe_result, read, read_with};
 
 const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 
-fn changed_fields(rest: &ExtraData) -> Vec<&str> {
+fn changed_fields(rest: &ExtraRecordData) -> Vec<&str> {
     let changed = rest.remarks.iter().filter(|one| one.example.is_none());
     changed.map(|one| one.field.as_str()).collect()
 }
@@ -79,7 +79,7 @@ fn metadata_becomes_attributes_with_their_types() {
         "app_metadata.card": "18446744073709551615",
         "app_metadata.devices": "[{\"id\":1}]",
         "app_metadata.plan": "b",
-        names::suffixed_attribute_name("app_metadata.plan"): "gold",
+        names::attribute_name_with_hash_suffix("app_metadata.plan"): "gold",
         "app_metadata.roles": ["a", "b"],
         "app_metadata.score": 1.5,
         "app_metadata.visits": 12,

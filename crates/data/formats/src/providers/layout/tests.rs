@@ -14,7 +14,7 @@ fn read_mapped_row(row: &str, mapping: &Mapping) -> Result<(Value, Vec<String>),
     let row = row.replace("BCRYPT", BCRYPT).replace("APP", TOTP_SECRET);
     let pairs = row.split('&').map(split_pair);
     let (names, cells): (Vec<_>, Vec<_>) = pairs.unzip();
-    Layout::new(mapping, &names)
+    TableLayout::new(mapping, &names)
         .convert_cells(cells)
         .map(describe_result)
 }
@@ -273,7 +273,7 @@ fn a_joined_table_of_factors_loses_none() {
 /// The first credential in a row, which is read with these arguments of `--map`.
 fn first_credential(row: &str, maps: &[&str]) -> v1::credential::Value {
     let (names, cells): (Vec<_>, Vec<_>) = row.split('&').map(split_pair).unzip();
-    let (_, mut rest) = Layout::new(&mapping(maps), &names).convert_cells(cells).unwrap();
+    let (_, mut rest) = TableLayout::new(&mapping(maps), &names).convert_cells(cells).unwrap();
     assert!(
         rest.ambiguous_fields.is_empty() && rest.lost.is_empty(),
         "{row}: {rest:?}"
@@ -393,7 +393,7 @@ fn a_login_at_a_provider_is_imported_or_reported() {
     let is_reported = |maps: &[&str]| {
         let names = ["meta", "subject"].map(str::to_owned);
         let cells = [r#"{"provider":"google"}"#, "1234"].map(str::to_owned);
-        let (_, rest) = Layout::new(&mapping(maps), &names)
+        let (_, rest) = TableLayout::new(&mapping(maps), &names)
             .convert_cells(cells.into())
             .unwrap();
         rest.remarks.iter().any(|remark| remark.field == "meta.provider")

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::Mapping;
-use crate::providers::meaning::Meaning;
+use crate::providers::meaning::FieldMeaning;
 use crate::{Error, text};
 
 /// The placeholder in a drafted mapping file for a meaning that the user must choose.
@@ -73,7 +73,7 @@ impl Mapping {
                 Some(UNDECIDED) => undecided.push(column),
                 Some(field) => {
                     let meaning =
-                        Meaning::parse(field).map_err(|why| wrong(at, &format!("`{field}`: {why}")))?;
+                        FieldMeaning::parse(field).map_err(|why| wrong(at, &format!("`{field}`: {why}")))?;
                     mapping
                         .assign(meaning, column)
                         .map_err(|why| wrong(at, &format!("there are {why}")))?;

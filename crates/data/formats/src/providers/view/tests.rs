@@ -4,13 +4,13 @@ use super::*;
 
 const BCRYPT: &str = "$2y$05$tAt6lpxaoyGLveI8iX1a1uCHfOnOlHV5Jsfnwy.lBiC3G3XHaGZO2";
 
-fn view(mapping: &Mapping, columns: &str, issuer: &str) -> Result<View, Error> {
+fn view(mapping: &Mapping, columns: &str, issuer: &str) -> Result<SqlViewLayout, Error> {
     let columns: Vec<String> = columns.split(',').map(str::to_owned).collect();
     let rules = v1::RealmConfig {
         username_issuer: issuer.to_owned(),
         ..v1::RealmConfig::default()
     };
-    View::new(mapping, &columns, &rules)
+    SqlViewLayout::new(mapping, &columns, &rules)
 }
 
 /// Converts a row whose columns have the names of their meanings.

@@ -3,13 +3,13 @@
 
 use super::{Record, Records, UnparsedRecord};
 use crate::Error;
-use crate::providers::{ExtraData, Origin};
+use crate::providers::{ExtraRecordData, Origin};
 use crate::read::users::{PaginationFields, UserListScanner};
 use crate::text::split::{JsonValueSplitter, RecordBytes, read_record};
 
 /// A JSON array or object whose elements are read one by one, with the line in which it begins.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) enum OpenContainer {
+pub(super) enum OpenJsonContainer {
     Array(u64),
     /// An object with a list of users.
     Object(u64),
@@ -17,7 +17,7 @@ pub(super) enum OpenContainer {
 
 impl Records {
     /// The next JSON object, inside or outside an array.
-    pub(super) fn next_item(&mut self) -> Result<Option<UnparsedRecord>, Error> {
+    pub(super) fn next_json_object(&mut self) -> Result<Option<UnparsedRecord>, Error> {
         loop {
             let Some(byte) = self.text.buffered().first().copied() else {
                 if !self.text.ended() {
@@ -26,13 +26,13 @@ impl Records {
                 }
                 return Ok(self.truncation_error().map(UnparsedRecord::from));
             };
-            if let Some(OpenContainer::Object(_)) = self.open.last() {
+            if let Some(OpenJsonContainer::Object(_)) = self.open.last() {
                 self.seek_user_list(UserListScanner::resume_inside_object())?;
                 continue;
             }
             match byte {
                 b'[' if self.open.is_empty() => {
-                    self.open.push(OpenContainer::Array(self.lines.line_number()))
+                    self.open.push(OpenJsonContainer::Array(self.lines.line_number()))
                 }
                 b']' if !self.open.is_empty() => {
                     self.open.pop();
@@ -45,7 +45,7 @@ impl Records {
                         Origin::Service(..) => !self
                             .open
                             .iter()
-                            .any(|open| matches!(open, OpenContainer::Object(_))),
+                            .any(|open| matches!(open, OpenJsonContainer::Object(_))),
                         Origin::Json(_) => self.open.is_empty(),
                         Origin::Holdfast | Origin::Table(_) => false,
                     };
@@ -69,7 +69,7 @@ impl Records {
     fn seek_user_list(&mut self, seek: UserListScanner) -> Result<Option<RecordBytes>, Error> {
         let mut seek = seek.for_origin(&self.parser.origin);
         let line = self.lines.line_number();
-        let is_inside = matches!(self.open.last(), Some(OpenContainer::Object(_)));
+        let is_inside = matches!(self.open.last(), Some(OpenJsonContainer::Object(_)));
         let piece = read_record(&mut self.text, &mut self.lines, &mut seek)?;
         if seek.found && !is_inside {
             self.paging = PaginationFields::default();
@@ -79,9 +79,9 @@ impl Records {
         }
         if seek.found {
             if !is_inside {
-                self.open.push(OpenContainer::Object(line));
+                self.open.push(OpenJsonContainer::Object(line));
             }
-            self.open.push(OpenContainer::Array(self.lines.line_number()));
+            self.open.push(OpenJsonContainer::Array(self.lines.line_number()));
             return Ok(None);
         }
         if !is_inside {
@@ -105,12 +105,12 @@ impl Records {
         };
         let paging = std::mem::take(&mut self.paging);
         let why = match self.open.pop() {
-            Some(OpenContainer::Array(line)) => endless("array", line),
-            Some(OpenContainer::Object(line)) => endless("object", line),
+            Some(OpenJsonContainer::Array(line)) => endless("array", line),
+            Some(OpenJsonContainer::Object(line)) => endless("object", line),
             None => format!(
                 "`{}` says that more users follow, so this is only a part of them; append the other pages \
                  to the file, or import them, too",
-                paging.more_pages_field(self.items)?
+                paging.field_indicating_more_pages(self.items)?
             ),
         };
         self.open.clear();
@@ -121,7 +121,7 @@ impl Records {
             end: self.text.bytes_read(),
             text: Vec::new(),
             account: Err(why),
-            rest: ExtraData::default(),
+            rest: ExtraRecordData::default(),
         })
     }
 }

@@ -2,8 +2,8 @@
 
 use super::Record;
 use crate::json::{self, AccountJson};
-use crate::providers::{ExtraData, Origin};
-use crate::read::form::{Table, TextFormat};
+use crate::providers::{ExtraRecordData, Origin};
+use crate::read::form::{TableColumns, TextFormat};
 use crate::text::RECORD_BYTES_MAX;
 use crate::text::split::RecordBytes;
 
@@ -63,8 +63,8 @@ impl Parser {
         let text = String::from_utf8_lossy(text);
         let object = || json::parse_object(&text).ok();
         let id = match (&self.form, &self.origin) {
-            (TextFormat::Table(_, Table::Users(rows)), _) => rows.extract_account_id(&text)?,
-            (TextFormat::Table(_, Table::Accounts(header)), _) => header.extract_account_id(&text)?,
+            (TextFormat::Table(_, TableColumns::Users(rows)), _) => rows.extract_account_id(&text)?,
+            (TextFormat::Table(_, TableColumns::Accounts(header)), _) => header.extract_account_id(&text)?,
             (_, Origin::Service(service, _)) => service.extract_account_id(object()?),
             (_, Origin::Json(objects)) => objects.extract_account_id(object()?)?,
             _ => {
@@ -82,10 +82,10 @@ impl Parser {
     }
 
     fn parse_record(&self, piece: RecordBytes, line: u64, index: u64, end: u64) -> Option<Record> {
-        let record = |text: &[u8], account: Result<(AccountJson, ExtraData), String>| {
+        let record = |text: &[u8], account: Result<(AccountJson, ExtraRecordData), String>| {
             let (account, rest) = match account {
                 Ok((account, rest)) => (Ok(account), rest),
-                Err(why) => (Err(why), ExtraData::default()),
+                Err(why) => (Err(why), ExtraRecordData::default()),
             };
             Record {
                 index,
@@ -148,15 +148,15 @@ impl Parser {
         text: &str,
         line: u64,
         is_ended: bool,
-    ) -> Option<Result<(AccountJson, ExtraData), String>> {
-        let alone = |account: AccountJson| (account, ExtraData::default());
+    ) -> Option<Result<(AccountJson, ExtraRecordData), String>> {
+        let alone = |account: AccountJson| (account, ExtraRecordData::default());
         match (&self.form, &self.origin) {
-            (TextFormat::Table(_, Table::Users(rows)), _) => rows.parse_row(text, line, is_ended),
-            (TextFormat::Table(_, Table::Accounts(header)), _) => {
+            (TextFormat::Table(_, TableColumns::Users(rows)), _) => rows.parse_row(text, line, is_ended),
+            (TextFormat::Table(_, TableColumns::Accounts(header)), _) => {
                 Some(header.parse_row(text, line, is_ended)?.map(alone))
             }
             (_, Origin::Service(service, mapping)) => {
-                Some(json::parse_object(text).and_then(|fields| service.convert_user(fields, mapping)))
+                Some(json::parse_object(text).and_then(|fields| service.check_and_convert_user(fields, mapping)))
             }
             (_, Origin::Json(objects)) => {
                 Some(json::parse_object(text).and_then(|object| objects.convert_to_account(object)))

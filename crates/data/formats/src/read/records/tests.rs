@@ -327,7 +327,7 @@ fn tables_of_services_and_other_programs_are_read() {
     let mapped = Origin::Table(Arc::default());
     let shown = open_records(table.as_bytes(), mapped.clone())
         .unwrap()
-        .meanings()
+        .column_meanings()
         .unwrap();
     assert!(
         shown
