@@ -22,13 +22,13 @@ use crate::workload::{AccountChooser, FIRST_VERSION, Operation};
 const UPDATE_ATTEMPTS_MAX: u32 = 10_000;
 
 /// Size of the session that a login stores.
-const SESSION_BYTES: usize = 200;
+const SESSION_VALUE_BYTES: usize = 200;
 
 /// State shared by all clients of a run.
 pub(crate) struct RunState {
     pub(crate) plan: Plan,
     keys: AccountChooser,
-    versions: VersionCache,
+    versions: AccountVersionCache,
     /// The pool of short-lived login sessions. `None` if all sessions outlast the run.
     pub(crate) visits: Option<SessionPool>,
 }
@@ -42,7 +42,7 @@ impl RunState {
         };
         RunState {
             keys: AccountChooser::new(plan.distribution, plan.accounts),
-            versions: VersionCache::new(known as usize),
+            versions: AccountVersionCache::new(known as usize),
             visits: plan
                 .session_lifetime
                 .map(|lifetime| SessionPool::new(lifetime, plan.accounts)),
@@ -60,11 +60,11 @@ impl RunState {
 /// The newest version of each account that any client of this process has seen. An application
 /// knows versions from its last read in the same way. An account not seen yet is assumed to have
 /// its first version. If that is wrong, the store reports a conflict.
-struct VersionCache(Vec<AtomicU64>);
+struct AccountVersionCache(Vec<AtomicU64>);
 
-impl VersionCache {
+impl AccountVersionCache {
     fn new(accounts: usize) -> Self {
-        VersionCache((0..accounts).map(|_| AtomicU64::new(FIRST_VERSION)).collect())
+        AccountVersionCache((0..accounts).map(|_| AtomicU64::new(FIRST_VERSION)).collect())
     }
 
     fn get(&self, number: u64) -> u64 {
@@ -349,7 +349,7 @@ impl<S: Session> Actor<S> {
 
 /// Builds a batched login to account `number`. The new session's key is made from `key`.
 pub(crate) fn new_login(population: Population, number: u64, key: u128, random: &mut StdRng) -> Login {
-    let mut session_value = vec![0; SESSION_BYTES];
+    let mut session_value = vec![0; SESSION_VALUE_BYTES];
     random.fill(session_value.as_mut_slice());
     Login {
         email: population.email(number),

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use holdfast_client::{CallOptions, Client, Gather, ImportEvent, ImportOptions, new_request_id, v1};
 
 pub use self::logins::Sessions;
-use crate::messages::{self, failure, found};
+use crate::messages::{self, failure, to_read_result};
 use crate::record::Record;
 use crate::target::{
     Change, Class, ExistingAccountPolicy, Extension, Failure, Found, Login, LoginResponseSummary, SearchPage,
@@ -111,7 +111,7 @@ impl Session for HoldfastSession {
 
     async fn update(&mut self, change: Change<'_>) -> Result<Updated, Failure> {
         let request = messages::update(&self.parent, change);
-        messages::updated(self.client.update_account(request, &self.options).await)
+        messages::to_update_result(self.client.update_account(request, &self.options).await)
     }
 
     async fn overwrite(&mut self, id: &str, payload: Vec<u8>) -> Result<(), Failure> {
@@ -123,17 +123,17 @@ impl Session for HoldfastSession {
     async fn get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
         let request = messages::get(&self.parent, id);
         let response = self.client.get_account(request, &self.options).await;
-        found(response.map(|response| response.account))
+        to_read_result(response.map(|response| response.account))
     }
 
     async fn lookup(&mut self, email: &str) -> Result<Option<Found>, Failure> {
         let request = messages::lookup(&self.parent, email);
         let response = self.client.lookup_account(request, &self.options).await;
-        found(response.map(|response| response.account))
+        to_read_result(response.map(|response| response.account))
     }
 
     async fn gathered_get(&mut self, id: &str) -> Result<Option<Found>, Failure> {
-        found(self.gather.get_account(id).await)
+        to_read_result(self.gather.get_account(id).await)
     }
 
     async fn gathered_create(&mut self, record: Record) -> Result<u64, Failure> {
@@ -196,7 +196,7 @@ impl Session for HoldfastSession {
     async fn search(&mut self, prefix: &str) -> Result<SearchPage, Failure> {
         let request = messages::search(&self.parent, prefix);
         let response = self.client.search_accounts(request, &self.options).await;
-        Ok(messages::matches(response.map_err(failure)?))
+        Ok(messages::to_search_page(response.map_err(failure)?))
     }
 
     async fn import(&mut self, records: Vec<Record>, existing: ExistingAccountPolicy) -> Result<(), Failure> {

@@ -142,7 +142,7 @@ pub struct Prepared {
 
 /// The generator counts as the bottleneck if it is busy for more than this fraction of its threads'
 /// time.
-const CPU_BUSY_RATIO_MAX: f64 = 0.9;
+const GENERATOR_CPU_RATIO_MAX: f64 = 0.9;
 
 impl Measurement {
     /// The result as a table for people.
@@ -227,7 +227,7 @@ impl Generator {
     /// Describes the generator's CPU use during a measurement of this length.
     fn describe(&self, seconds: f64) -> String {
         let busy = self.cpu_seconds / (seconds * self.threads as f64);
-        let warning = if busy > CPU_BUSY_RATIO_MAX {
+        let warning = if busy > GENERATOR_CPU_RATIO_MAX {
             ": this limited the result, so run it on more cores"
         } else {
             ""

@@ -90,7 +90,7 @@ pub fn search(parent: &str, prefix: &str) -> v1::SearchAccountsRequest {
 
 /// Converts an UpdateAccount response to the benchmark's result. An etag mismatch is a conflict,
 /// not a failure.
-pub fn updated(response: Result<v1::UpdateAccountResponse, ClientError>) -> Result<Updated, Failure> {
+pub fn to_update_result(response: Result<v1::UpdateAccountResponse, ClientError>) -> Result<Updated, Failure> {
     match response {
         Ok(response) => Ok(Updated::To(response.revision)),
         Err(error) if error.reason == "ETAG_MISMATCH" && error.outcome == Outcome::NotApplied => {
@@ -104,7 +104,7 @@ pub fn updated(response: Result<v1::UpdateAccountResponse, ClientError>) -> Resu
 }
 
 /// Converts the response of a read to the benchmark's result. `None` if the account does not exist.
-pub fn found(response: Result<Option<v1::Account>, ClientError>) -> Result<Option<Found>, Failure> {
+pub fn to_read_result(response: Result<Option<v1::Account>, ClientError>) -> Result<Option<Found>, Failure> {
     let account = match response {
         Ok(account) => account,
         Err(error) if error.code == Code::NotFound => return Ok(None),
@@ -136,7 +136,7 @@ pub fn login_record_account_id(
 }
 
 /// The accounts that a search has found.
-pub fn matches(response: v1::SearchAccountsResponse) -> SearchPage {
+pub fn to_search_page(response: v1::SearchAccountsResponse) -> SearchPage {
     let accounts = response.accounts.into_iter();
     SearchPage {
         ids: accounts.map(|account| account.account_id).collect(),
@@ -255,6 +255,6 @@ mod tests {
             assert_eq!(failure(error).class, class, "{code:?} {outcome:?}");
         }
         let absent = ClientError::local(Code::NotFound, "scripted", Outcome::NotApplied);
-        assert_eq!(found(Err(absent)), Ok(None));
+        assert_eq!(to_read_result(Err(absent)), Ok(None));
     }
 }

@@ -326,7 +326,7 @@ pub(crate) const INTERESTS: [&str; 8] = [
 ];
 
 /// A name as it appears in email addresses: lower case ASCII without accents.
-pub(crate) fn ascii_handle(name: &str) -> String {
+pub(crate) fn to_lowercase_ascii(name: &str) -> String {
     let mut handle = String::new();
     for c in name.to_lowercase().chars() {
         match c {

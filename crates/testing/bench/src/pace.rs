@@ -43,7 +43,7 @@ impl RunWindow {
     }
 
     /// Moves the end to an earlier time.
-    pub(crate) fn end_at(&self, end: Instant) {
+    pub(crate) fn end_early_at(&self, end: Instant) {
         let length_ns = (end - self.start).as_nanos() as u64;
         self.length_ns.fetch_min(length_ns, Ordering::Relaxed);
     }
@@ -59,7 +59,7 @@ impl RunWindow {
 /// Tells one client when to start its operations.
 pub(crate) enum Pacer {
     Closed { span: RunWindow },
-    Open { schedule: Arc<Schedule>, timer: Timer },
+    Open { schedule: Arc<OpenLoopSchedule>, timer: Timer },
 }
 
 /// The start of one operation.
@@ -73,15 +73,15 @@ pub(crate) struct OperationStart {
 }
 
 /// The start times of an open loop, shared by its clients.
-pub(crate) struct Schedule {
+pub(crate) struct OpenLoopSchedule {
     span: RunWindow,
     interval_ns: f64,
     next: AtomicU64,
 }
 
-impl Schedule {
+impl OpenLoopSchedule {
     pub(crate) fn new(span: RunWindow, per_second: f64) -> Self {
-        Schedule {
+        OpenLoopSchedule {
             span,
             interval_ns: 1e9 / per_second,
             next: AtomicU64::new(0),
@@ -103,11 +103,11 @@ impl Schedule {
 }
 
 impl Pacer {
-    pub(crate) fn closed(span: RunWindow) -> Self {
+    pub(crate) fn closed_loop(span: RunWindow) -> Self {
         Pacer::Closed { span }
     }
 
-    pub(crate) fn open(schedule: Arc<Schedule>) -> io::Result<Self> {
+    pub(crate) fn open_loop(schedule: Arc<OpenLoopSchedule>) -> io::Result<Self> {
         Ok(Pacer::Open {
             schedule,
             timer: Timer::new()?,
@@ -153,8 +153,8 @@ mod tests {
     #[tokio::test]
     async fn operations_that_start_late_keep_their_due_times() {
         let span = test_window();
-        let schedule = Arc::new(Schedule::new(span.clone(), 1_000.0));
-        let mut pace = Pacer::open(schedule.clone()).unwrap();
+        let schedule = Arc::new(OpenLoopSchedule::new(span.clone(), 1_000.0));
+        let mut pace = Pacer::open_loop(schedule.clone()).unwrap();
         // No client was free for the first 50 operations.
         let late = span.start + Duration::from_millis(50);
         for arrival in 0..50 {

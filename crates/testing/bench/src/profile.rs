@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use holdfast_types::SplitMix64;
 use serde::Serialize;
 
-use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS, ascii_handle};
+use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS, to_lowercase_ascii};
 
 /// The fields of a realistic account, apart from its email and user name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -67,14 +67,14 @@ impl Person {
 
     /// The digits of the account's number in reverse, so that the identifiers of new accounts do
     /// not sort next to each other.
-    fn reversed_digits(&self) -> String {
+    fn reversed_account_number(&self) -> String {
         self.number.to_string().chars().rev().collect()
     }
 
     /// The part of the email before the at sign. No other account has it.
     pub(crate) fn email_local_part(&self) -> String {
-        let [given, family] = [self.given_name, self.family_name].map(ascii_handle);
-        format!("{given}.{family}{}.{}", self.reversed_digits(), self.seed)
+        let [given, family] = [self.given_name, self.family_name].map(to_lowercase_ascii);
+        format!("{given}.{family}{}.{}", self.reversed_account_number(), self.seed)
     }
 
     pub(crate) fn email(&self) -> String {
@@ -84,8 +84,8 @@ impl Person {
     pub(crate) fn username(&self) -> String {
         format!(
             "{}_{}_{}",
-            ascii_handle(self.given_name),
-            self.reversed_digits(),
+            to_lowercase_ascii(self.given_name),
+            self.reversed_account_number(),
             self.seed
         )
     }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::actor::{Actor, RunState, log_in, new_login, verify_account};
 use crate::measurement::{Generator, Measurement, Prepared};
-use crate::pace::{Pacer, RunWindow, Schedule};
+use crate::pace::{Pacer, RunWindow, OpenLoopSchedule};
 use crate::plan::{Load, Options, Plan};
 use crate::record::Population;
 use crate::seconds::LatencyTimeline;
@@ -24,14 +24,14 @@ use crate::workload::Workload;
 
 /// How long operations may continue after the end of the run. Longer than the deadline of any
 /// driver.
-const END_GRACE_PERIOD: Duration = Duration::from_secs(30);
+const RUN_END_GRACE_PERIOD: Duration = Duration::from_secs(30);
 
 /// Maximum number of clients whose histograms are preallocated. The histograms of 1,024 clients
 /// take half a gigabyte.
-const PREALLOCATED_CLIENTS_MAX: usize = 1_024;
+const CLIENTS_WITH_PREALLOCATED_STATS_MAX: usize = 1_024;
 
 /// Maximum number of clients that prepare a store at the same time.
-const PREPARING_CLIENTS_MAX: usize = 16;
+const PREPARATION_CONCURRENCY_MAX: usize = 16;
 
 /// Progress of a run or of `--prepare`, reported every second.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -172,7 +172,7 @@ async fn prepare_in_batches<S: Store>(
         // Creating sessions is not batched: each client makes one call at a time, so use all
         // clients.
         Preparation::Sessions => options.clients as usize,
-        _ => PREPARING_CLIENTS_MAX.min(options.clients as usize),
+        _ => PREPARATION_CONCURRENCY_MAX.min(options.clients as usize),
     };
     for client in 0..at_once {
         let mut session = store.session(client).await?;
@@ -195,7 +195,7 @@ async fn prepare_in_batches<S: Store>(
         tokio::select! {
             biased;
             ended = clients.join_next() => match ended {
-                Some(result) => task_result(result)??,
+                Some(result) => panic_to_failure(result)??,
                 None => break,
             },
             _ = ticks.tick() => {
@@ -244,15 +244,15 @@ pub async fn run_traced<S: Store>(
 
     let world = Arc::new(RunState::new(plan.clone()));
     let mut tallies: Vec<ClientStats> = (0..plan.clients)
-        .map(|_| ClientStats::new(window_from_now(plan)))
+        .map(|_| ClientStats::new(run_window_starting_now(plan)))
         .collect();
-    for tally in tallies.iter_mut().take(PREALLOCATED_CLIENTS_MAX) {
+    for tally in tallies.iter_mut().take(CLIENTS_WITH_PREALLOCATED_STATS_MAX) {
         tally.preallocate(plan.workload.operations());
     }
-    let span = window_from_now(plan);
+    let span = run_window_starting_now(plan);
     let schedule = match plan.load {
         Load::Closed => None,
-        Load::Open { per_second } => Some(Arc::new(Schedule::new(span.clone(), per_second))),
+        Load::Open { per_second } => Some(Arc::new(OpenLoopSchedule::new(span.clone(), per_second))),
     };
     let seconds = Arc::new(LatencyTimeline::new(span.clone()));
     let counters: Arc<Vec<ProgressCounters>> =
@@ -263,8 +263,8 @@ pub async fn run_traced<S: Store>(
         tally.set_window(span.clone());
         let actor = Actor::new(session, world.clone(), client);
         let pace = match &schedule {
-            None => Pacer::closed(span.clone()),
-            Some(schedule) => Pacer::open(schedule.clone()).map_err(timer_failure)?,
+            None => Pacer::closed_loop(span.clone()),
+            Some(schedule) => Pacer::open_loop(schedule.clone()).map_err(timer_failure)?,
         };
         let (counters, seconds, trace) = (counters.clone(), seconds.clone(), trace.clone());
         clients.spawn(async move {
@@ -275,7 +275,7 @@ pub async fn run_traced<S: Store>(
     let cpu = report_progress(&span, &counters, watch, is_enough).await;
     let mut total = ClientStats::new(span.clone());
     while let Some(result) = clients.join_next().await {
-        total.add(&task_result(result)??);
+        total.add(&panic_to_failure(result)??);
     }
     let mut never_begun = 0;
     for due in schedule
@@ -296,7 +296,7 @@ pub async fn run_traced<S: Store>(
 }
 
 /// The start, measurement and end times of a run that starts now.
-fn window_from_now(plan: &Plan) -> RunWindow {
+fn run_window_starting_now(plan: &Plan) -> RunWindow {
     let start = Instant::now();
     RunWindow::new(start, start + plan.warm_up, start + plan.warm_up + plan.measured)
 }
@@ -309,7 +309,7 @@ async fn run_client<S: Session>(
     (counters, seconds): (&ProgressCounters, &LatencyTimeline),
     trace: Option<Sender<Ended>>,
 ) -> Result<ClientStats, Failure> {
-    let give_up = span.wait_past_end(END_GRACE_PERIOD);
+    let give_up = span.wait_past_end(RUN_END_GRACE_PERIOD);
     tokio::pin!(give_up);
     let mut now = Instant::now();
     while let Some(beginning) = pace.next(now).await.map_err(timer_failure)? {
@@ -322,7 +322,7 @@ async fn run_client<S: Session>(
             result = actor.run_operation(operation, &mut tally) => result,
             () = &mut give_up => Err(Failure::new(
                 Class::Unknown,
-                format!("no response {} s after the end", END_GRACE_PERIOD.as_secs()),
+                format!("no response {} s after the end", RUN_END_GRACE_PERIOD.as_secs()),
             )),
         };
         now = Instant::now();
@@ -366,7 +366,7 @@ async fn report_progress(
         let next = (before + Duration::from_secs(1)).min(limit);
         tokio::time::sleep_until(next.into()).await;
         if !warming_up && is_enough() {
-            span.end_at(next);
+            span.end_early_at(next);
         }
         let done: u64 = counters.iter().map(|one| one.done.load(Ordering::Relaxed)).sum();
         let errors = counters
@@ -405,7 +405,7 @@ fn build_measurement<S: Store>(
         window.p99_us = by_second.p99_us(second);
     }
     let done: u64 = windows.iter().map(|window| window.done).sum();
-    let (without_read, without_write) = total.longest_gaps();
+    let (without_read, without_write) = total.longest_read_and_write_gaps();
     let seconds = plan.measured.as_secs_f64();
     Measurement {
         store: store.name().to_owned(),
@@ -478,6 +478,6 @@ fn timer_failure(error: std::io::Error) -> Failure {
 
 /// The result of a client's task. A task panics only because of a bug in the driver, so the run
 /// fails.
-fn task_result<T>(result: Result<T, tokio::task::JoinError>) -> Result<T, Failure> {
+fn panic_to_failure<T>(result: Result<T, tokio::task::JoinError>) -> Result<T, Failure> {
     result.map_err(|error| Failure::new(Class::Other, format!("a client failed: {error}")))
 }

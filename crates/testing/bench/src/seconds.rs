@@ -11,9 +11,10 @@ use crate::pace::RunWindow;
 
 /// Each power of two is divided into 2^`SUB_BUCKET_BITS` buckets.
 const SUB_BUCKET_BITS: u32 = 4;
-/// Latencies from 2^`LATENCY_BITS` microseconds (19 hours) are all counted in the last bucket.
-const LATENCY_BITS: u32 = 36;
-const BUCKET_COUNT: usize = ((LATENCY_BITS - SUB_BUCKET_BITS + 1) << SUB_BUCKET_BITS) as usize;
+/// Latencies from 2^`LATENCY_US_MAX_LOG2` microseconds (19 hours) are all counted in the last
+/// bucket.
+const LATENCY_US_MAX_LOG2: u32 = 36;
+const BUCKET_COUNT: usize = ((LATENCY_US_MAX_LOG2 - SUB_BUCKET_BITS + 1) << SUB_BUCKET_BITS) as usize;
 
 /// Latencies for each second of the measurement.
 pub(crate) struct LatencyTimeline {
@@ -81,7 +82,7 @@ fn p99_us(seconds: &[[AtomicU32; BUCKET_COUNT]]) -> u64 {
 /// The bucket of a latency. Small values have their own buckets. For larger values, the highest
 /// bits select the bucket.
 fn bucket_index(value_us: u64) -> usize {
-    let value = value_us.clamp(1, (1 << LATENCY_BITS) - 1);
+    let value = value_us.clamp(1, (1 << LATENCY_US_MAX_LOG2) - 1);
     let power = value.ilog2();
     if power < SUB_BUCKET_BITS {
         return value as usize;

@@ -12,10 +12,10 @@ use rand::{RngExt, SeedableRng};
 
 /// The fraction of session checks that use a dormant session: one that was created before the run,
 /// and whose rows are rarely in a cache.
-const DORMANT_CHECK_RATIO: f64 = 0.1;
+const DORMANT_SESSION_CHECK_RATIO: f64 = 0.1;
 /// The benchmark uses a session only during this fraction of its initial lifetime, so that no
 /// session expires during a request.
-const USABLE_LIFETIME_RATIO: f64 = 0.75;
+const USABLE_SESSION_LIFETIME_RATIO: f64 = 0.75;
 
 /// The login session that was chosen for one request.
 pub(crate) struct PickedSession {
@@ -79,7 +79,7 @@ impl SessionPool {
 
     /// Picks the session to check: one from before the run (dormant), or one from a recent login.
     pub(crate) fn pick_session(&self, random: &mut StdRng, now: Instant) -> PickedSession {
-        let is_dormant = random.random_bool(DORMANT_CHECK_RATIO);
+        let is_dormant = random.random_bool(DORMANT_SESSION_CHECK_RATIO);
         let recent = (!is_dormant).then(|| self.pick_recent(random, now)).flatten();
         recent.unwrap_or_else(|| {
             let account = random.random_range(0..self.accounts);
@@ -96,7 +96,7 @@ impl SessionPool {
     /// picked more often.
     pub(crate) fn pick_recent(&self, random: &mut StdRng, now: Instant) -> Option<PickedSession> {
         let recent = self.lock();
-        let age_max = self.lifetime.mul_f64(USABLE_LIFETIME_RATIO);
+        let age_max = self.lifetime.mul_f64(USABLE_SESSION_LIFETIME_RATIO);
         let too_old = recent.made.partition_point(|made| made.began + age_max < now);
         let young = recent.made.len() - too_old;
         let back = (young as f64 * random.random::<f64>().powi(2)) as usize;

@@ -29,8 +29,8 @@ pub(crate) struct ClientStats {
     errors: BTreeMap<Class, Errors>,
     pub(crate) conflicts: u64,
     late: Histogram<u64>,
-    reads: SuccessBitmap,
-    writes: SuccessBitmap,
+    reads: SuccessPerMillisecond,
+    writes: SuccessPerMillisecond,
 }
 
 impl ClientStats {
@@ -44,8 +44,8 @@ impl ClientStats {
             errors: BTreeMap::new(),
             conflicts: 0,
             late: new_histogram(),
-            reads: SuccessBitmap::default(),
-            writes: SuccessBitmap::default(),
+            reads: SuccessPerMillisecond::default(),
+            writes: SuccessPerMillisecond::default(),
         }
     }
 
@@ -75,7 +75,7 @@ impl ClientStats {
         ended: Instant,
         result: &Result<u64, Failure>,
     ) {
-        if !self.is_measured(due, ended) {
+        if !self.overlaps_measurement(due, ended) {
             return;
         }
         let latency_us = micros(ended - due);
@@ -100,7 +100,7 @@ impl ClientStats {
 
     /// Records only the latency of an operation or of one of its parts.
     pub(crate) fn record_latency(&mut self, operation: Operation, due: Instant, ended: Instant) {
-        if self.is_measured(due, ended) {
+        if self.overlaps_measurement(due, ended) {
             record_value(&mut self.latencies[operation as usize], micros(ended - due));
         }
     }
@@ -117,7 +117,7 @@ impl ClientStats {
         record_value(&mut self.late, micros(late));
     }
 
-    fn is_measured(&self, due: Instant, ended: Instant) -> bool {
+    fn overlaps_measurement(&self, due: Instant, ended: Instant) -> bool {
         ended >= self.span.measured && due < self.span.end()
     }
 
@@ -187,7 +187,7 @@ impl ClientStats {
 
     /// The longest time without a successful read, and without a successful write, during the
     /// measurement. `None` if there was no such operation at all.
-    pub(crate) fn longest_gaps(&self) -> (Option<Duration>, Option<Duration>) {
+    pub(crate) fn longest_read_and_write_gaps(&self) -> (Option<Duration>, Option<Duration>) {
         let whole = self.span.end() - self.span.measured;
         (self.reads.longest_gap(whole), self.writes.longest_gap(whole))
     }
@@ -198,10 +198,10 @@ fn new_histogram() -> Histogram<u64> {
 }
 
 /// Latency up to which histograms are allocated in advance. Each then takes 90 KB.
-const PREALLOCATED_LATENCY_US: u64 = 1_000_000;
+const HISTOGRAM_PREALLOCATED_UP_TO_US: u64 = 1_000_000;
 
 fn preallocate_histogram(histogram: &mut Histogram<u64>) {
-    record_value(histogram, PREALLOCATED_LATENCY_US);
+    record_value(histogram, HISTOGRAM_PREALLOCATED_UP_TO_US);
     histogram.reset();
 }
 
@@ -230,11 +230,11 @@ fn summarize_latency(histogram: &Histogram<u64>) -> Latency {
 /// One bit for each millisecond of the measurement: whether an operation succeeded in it. An hour
 /// takes 450 KB.
 #[derive(Debug, Default)]
-struct SuccessBitmap {
+struct SuccessPerMillisecond {
     words: Vec<u64>,
 }
 
-impl SuccessBitmap {
+impl SuccessPerMillisecond {
     fn record_success(&mut self, at: Duration) {
         let millis = at.as_millis() as usize;
         let word = millis / 64;
@@ -244,7 +244,7 @@ impl SuccessBitmap {
         self.words[word] |= 1 << (millis % 64);
     }
 
-    fn add(&mut self, other: &SuccessBitmap) {
+    fn add(&mut self, other: &SuccessPerMillisecond) {
         if other.words.len() > self.words.len() {
             self.words.resize(other.words.len(), 0);
         }
@@ -358,7 +358,7 @@ mod tests {
     fn the_longest_gap_may_be_at_the_start_or_end() {
         let whole = millis(1_000);
         let gap = |marks: &[u64]| {
-            let mut moments = SuccessBitmap::default();
+            let mut moments = SuccessPerMillisecond::default();
             marks.iter().for_each(|at| moments.record_success(millis(*at)));
             moments.longest_gap(whole)
         };

@@ -20,7 +20,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout of one `holdfast` command. It is short, because a wait can be interrupted only
 /// between commands.
-const COMMAND_TIMEOUT: &str = "3s";
+const CLI_COMMAND_TIMEOUT: &str = "3s";
 
 /// Time limit for the last node to join the others, or to stop because they reject it.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -188,7 +188,7 @@ impl LocalCluster {
         // shows no alarm, which means that the third node has joined. A timeout is not an error,
         // because the user sees the alarm.
         self.wait_while_nodes_run(JOIN_TIMEOUT, interrupted, || {
-            self.run(binary, &["cluster", "status", "--timeout", COMMAND_TIMEOUT])
+            self.run(binary, &["cluster", "status", "--timeout", CLI_COMMAND_TIMEOUT])
                 .is_ok_and(|status| !String::from_utf8_lossy(&status.stdout).contains("ALARM"))
         })?;
         Ok(())
@@ -217,7 +217,7 @@ impl LocalCluster {
     }
 
     fn read_first_account(&self, binary: &Path) -> Result<(), String> {
-        let read = ["account", "get", FIRST_ACCOUNT, "--timeout", COMMAND_TIMEOUT];
+        let read = ["account", "get", FIRST_ACCOUNT, "--timeout", CLI_COMMAND_TIMEOUT];
         if self.run(binary, &read)?.status.success() {
             return Ok(());
         }
@@ -231,7 +231,7 @@ impl LocalCluster {
             "--email",
             "ada@example.com",
             "--timeout",
-            COMMAND_TIMEOUT,
+            CLI_COMMAND_TIMEOUT,
         ];
         let created = self.run(binary, &create)?;
         if created.status.success() {

@@ -14,7 +14,7 @@ use crate::{environment, processes, wait_until};
 /// Sections of the configuration that differ between nodes. Inherited `HOLDFAST_` variables for
 /// these sections are removed, because they are meant for another node. Other variables, such as
 /// `HOLDFAST_LOG__LEVEL`, apply to these nodes too.
-const PER_NODE_SECTIONS: [&str; 4] = ["NODE__", "CLUSTER__", "LISTEN__", "TLS__"];
+const PER_NODE_ENV_PREFIXES: [&str; 4] = ["NODE__", "CLUSTER__", "LISTEN__", "TLS__"];
 
 /// How many of the last log lines an error message includes.
 const LOG_TAIL_LINES: usize = 15;
@@ -77,7 +77,7 @@ impl LocalNode {
     pub fn serve_command(&self, binary: &Path) -> Command {
         let mut command = Command::new(binary);
         environment::remove_env_vars(&mut command, |name| {
-            PER_NODE_SECTIONS.iter().any(|section| name.starts_with(section))
+            PER_NODE_ENV_PREFIXES.iter().any(|section| name.starts_with(section))
         });
         command.arg("serve").arg("--config").arg(self.config());
         command

@@ -185,7 +185,7 @@ impl ProxyState {
             let unblocked = rates.wait_for(|rate| *rate != Some(0));
             let rate = *unblocked.await.expect("the sender is in `self`");
             if let Some(rate) = rate {
-                sleep_until(self.reserve_link_time(Duration::from_secs(read as u64) / rate)).await;
+                sleep_until(self.reserve_transmission_time(Duration::from_secs(read as u64) / rate)).await;
             }
             to.write_all(&buffer[..read]).await?;
             brought += read;
@@ -193,7 +193,7 @@ impl ProxyState {
         }
     }
 
-    fn reserve_link_time(&self, time: Duration) -> Instant {
+    fn reserve_transmission_time(&self, time: Duration) -> Instant {
         let mut until = self.busy_until.lock();
         *until = Instant::now().max(*until) + time;
         *until

@@ -39,15 +39,15 @@ mod succession;
 pub use clock::SkewedClock;
 use machine::{Machine, MachineState, ProcessContext};
 use membership::MembershipChanges;
-use processes::supervise;
+use processes::restart_exited_processes;
 pub(crate) use regions::{ZONES, machine_id_of_member, region_name, zone_of};
 pub(crate) use settings::OPERATOR_CALLER;
 use settings::{
-    ADMIN_PORT, CLIENT_PORT, MOVED_NODE_PEER_PORT, OTHER_CLUSTER_ID, PEER_PORT, address, client_config,
+    ADMIN_PORT, CLIENT_PORT, CHANGED_PEER_PORT, OTHER_CLUSTER_ID, PEER_PORT, address, client_config,
     initial_member, node_config,
 };
 pub use settings::{admin_address, ip, member_addresses};
-use succession::LifeSettings;
+use succession::LongLifeSettings;
 
 /// The node id of the only node of a second, unrelated cluster, which a fault starts by mistake.
 const FOREIGN_NODE_ID: NodeId = 99;
@@ -74,7 +74,7 @@ pub struct Cluster {
     regions: Option<Regions>,
     /// The extra settings of a run in which the cluster is repeatedly lost and restored. `None` in
     /// other runs.
-    succession: Option<LifeSettings>,
+    succession: Option<LongLifeSettings>,
     /// The id of the first node of each cluster that a restore or a recovery has created.
     restored_nodes: Mutex<Vec<NodeId>>,
     /// The machines in remote (high-latency) regions, each with the number of its region.
@@ -115,7 +115,7 @@ impl Cluster {
             rebuilds_empty: faults()
                 .any(|fault| matches!(fault, Fault::EmptyDisk { .. } | Fault::EmptyMajority { .. })),
             regions: configuration.regions.clone(),
-            succession: configuration.life.as_ref().map(|life| LifeSettings {
+            succession: configuration.life.as_ref().map(|life| LongLifeSettings {
                 founds_on_command: life.founds_on_command,
                 log_entries: life.log_entries,
                 voters: configuration.nodes,
@@ -140,7 +140,7 @@ impl Cluster {
         for id in founders {
             cluster.add_machine(node_config(id, initial.clone()));
         }
-        madsim::task::spawn(supervise(Arc::clone(&cluster), ends));
+        madsim::task::spawn(restart_exited_processes(Arc::clone(&cluster), ends));
         cluster
     }
 
@@ -163,7 +163,7 @@ impl Cluster {
         }
         config.automation.rebuild_empty = self.rebuilds_empty;
         self.configure_zone(&mut config);
-        self.configure_for_restore_run(&mut config);
+        self.apply_long_life_settings(&mut config);
         let inside = Arc::new(ProcessContext {
             id,
             disks: Mutex::new(vec![disk]),
@@ -202,18 +202,18 @@ impl Cluster {
         let seed = self.seed.wrapping_mul(31).wrapping_add(id);
         let disk = FaultyDisk::new(seed.wrapping_add(lost << 32));
         disk.configure(|faults| *faults = self.healthy_disk_settings());
-        disk.retain_deleted_rows_containing(privacy::MARKER_PREFIX.as_bytes());
+        disk.retain_deleted_rows_containing(privacy::PERSONAL_DATA_MARKER_PREFIX.as_bytes());
         disk
     }
 
     /// Replaces the disk by an empty one. The process must not be running.
     pub(crate) fn wipe_disk(&self, id: NodeId) {
-        self.insert_disk(id, self.new_disk(id, self.disks(id).len() as u64));
+        self.replace_disk(id, self.new_disk(id, self.all_disks_ever_used(id).len() as u64));
         trace::event("wipe", &format!("node={id}"));
     }
 
     /// Replaces the node's disk by `disk`. The process must not be running.
-    pub(crate) fn insert_disk(&self, id: NodeId, disk: FaultyDisk) {
+    pub(crate) fn replace_disk(&self, id: NodeId, disk: FaultyDisk) {
         let machine = self.machine(id);
         self.fail_stop.record_exit(id, self.incarnation(id), disk.last());
         lock(&machine.inside.disks).push(disk);
@@ -221,7 +221,7 @@ impl Cluster {
     }
 
     /// All disks that a node has had, the current one last.
-    pub(crate) fn disks(&self, id: NodeId) -> Vec<FaultyDisk> {
+    pub(crate) fn all_disks_ever_used(&self, id: NodeId) -> Vec<FaultyDisk> {
         lock(&self.machine(id).inside.disks).clone()
     }
 
@@ -249,12 +249,12 @@ impl Cluster {
     }
 
     /// Ends all processes on a machine that is not a node.
-    pub(crate) fn switch_off_outside_machine(&self, outsider: &MachineHandle) {
+    pub(crate) fn switch_off_non_node_machine(&self, outsider: &MachineHandle) {
         self.handle.kill(outsider.id());
     }
 
     /// Adds a machine for a node that will join later, under the next unused id. Returns the id.
-    pub fn add_machine_for_joining(&self) -> NodeId {
+    pub fn add_machine_for_new_node(&self) -> NodeId {
         let id = self.next_unused_node_id();
         self.add_machine(node_config(id, Vec::new()));
         id
@@ -389,7 +389,7 @@ impl Cluster {
     }
 
     /// Waits until the node attempts a write while its storage engine is stalled.
-    pub(crate) async fn wait_blocked_write(&self, id: NodeId) {
+    pub(crate) async fn wait_for_stalled_write(&self, id: NodeId) {
         self.machine(id).inside.write_blocked.notified().await;
     }
 
@@ -411,7 +411,7 @@ impl Cluster {
         self.reconfigure(id, |config| {
             let usual = address(id, PEER_PORT);
             let peer = match config.listen.peer == Some(usual) {
-                true => address(id, MOVED_NODE_PEER_PORT),
+                true => address(id, CHANGED_PEER_PORT),
                 false => usual,
             };
             config.listen.peer = Some(peer);

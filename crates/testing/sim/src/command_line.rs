@@ -16,19 +16,19 @@ use crate::{config, draw, faults, one_run};
 
 /// The minimum number of operations per simulated second while faults are injected, averaged over a
 /// swarm (a batch of random runs). With fewer operations, the runs test hardly anything.
-const OPERATION_RATE_MIN: f64 = 30.0;
+const OPERATIONS_PER_SECOND_MIN: f64 = 30.0;
 /// The maximum fraction of correctness checks that may reach their search limit without a result,
 /// in a swarm (a batch of random runs). The usual fraction is 200 times smaller.
-const UNDECIDED_FRACTION_MAX: f64 = 0.001;
+const INCONCLUSIVE_CHECK_FRACTION_MAX: f64 = 0.001;
 /// The rate of operations is checked only if at least this many seeds were run. In a single run,
 /// all clients may be waiting most of the time.
-const RATE_CHECK_RUNS_MIN: u64 = 20;
+const RUNS_TO_CHECK_OPERATION_RATE_MIN: u64 = 20;
 
 /// Executes the command in the arguments.
 pub fn main() -> ExitCode {
     let mut options = Options::parse();
     if let Some(name) = &options.scenario {
-        options.configuration = Some(regressions::path_of(name));
+        options.configuration = Some(regressions::stored_run_path(name));
     }
     let is_one_run = options.seed.is_some() || options.scenario.is_some();
     let implied = if is_one_run { Action::Run } else { Action::Swarm };
@@ -257,16 +257,16 @@ fn run_swarm(options: &Options) -> Result<bool, ErrorMessage> {
     }
     // Do not check the operation rate of runs that restore lost clusters (`--lives`). The rate is
     // measured in the phase in which clients work under faults, and those runs have no such phase.
-    let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATION_RATE_MIN;
-    let busy = !(too_few && swarm.totals.runs >= RATE_CHECK_RUNS_MIN);
+    let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATIONS_PER_SECOND_MIN;
+    let busy = !(too_few && swarm.totals.runs >= RUNS_TO_CHECK_OPERATION_RATE_MIN);
     if !busy {
-        println!("FAILED: clients began fewer than {OPERATION_RATE_MIN} operations per simulated second");
+        println!("FAILED: clients began fewer than {OPERATIONS_PER_SECOND_MIN} operations per simulated second");
     }
-    let decided = swarm.totals.undecided_check_fraction() <= UNDECIDED_FRACTION_MAX;
+    let decided = swarm.totals.inconclusive_check_fraction() <= INCONCLUSIVE_CHECK_FRACTION_MAX;
     if !decided {
         println!(
             "FAILED: the judges left more than {} % of their questions undecided",
-            UNDECIDED_FRACTION_MAX * 100.0
+            INCONCLUSIVE_CHECK_FRACTION_MAX * 100.0
         );
     }
     Ok(swarm.failures.is_empty() && busy && decided)
@@ -288,7 +288,7 @@ fn run_planted_bugs(options: &Options) -> Result<bool, ErrorMessage> {
     }
     let names = options
         .pick
-        .map_or_else(|| options.words.clone(), planted::pick_bugs);
+        .map_or_else(|| options.words.clone(), planted::sample_quickly_caught_bugs);
     let catches = planted::detect_bugs(&names, options.first.unwrap_or(1))?;
     println!("\n{}", planted::markdown_table(&catches));
     Ok(catches.iter().all(|catch| catch.seeds.is_some()))
@@ -311,7 +311,7 @@ fn run_regressions(options: &Options) -> Result<bool, ErrorMessage> {
     };
     let passed = parallel_map(&regressions::stored_run_paths()?, |path| {
         let summary = child::run(&RunSource::Stored(path), &how)?;
-        println!("{}: {summary}", regressions::name_of(path).unwrap_or_default());
+        println!("{}: {summary}", regressions::stored_run_name(path).unwrap_or_default());
         if !summary.violations.is_empty() {
             swarm::print_failure(&summary);
         }

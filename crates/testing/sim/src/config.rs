@@ -79,7 +79,7 @@ impl Configuration {
 
     /// Whether the cluster has the features of this release, or gets them by finalizing its upgrade
     /// automatically.
-    pub fn gets_all_features(&self) -> bool {
+    pub fn eventually_enables_all_features(&self) -> bool {
         self.upgrade_final_after_s != Some(0)
     }
 

@@ -10,7 +10,7 @@ use crate::{faults, life, workload};
 
 /// Generates the random configuration of the run with this seed.
 pub fn draw(seed: u64) -> Configuration {
-    let run = draw_ordinary_run(seed);
+    let run = draw_run_without_cluster_loss(seed);
     if Life::is_long_life_seed(seed) {
         life::draw(run)
     } else {
@@ -19,7 +19,7 @@ pub fn draw(seed: u64) -> Configuration {
 }
 
 /// Generates the configuration of an ordinary run, whose cluster is never lost and restored.
-pub fn draw_ordinary_run(seed: u64) -> Configuration {
+pub fn draw_run_without_cluster_loss(seed: u64) -> Configuration {
     // XOR the seed with a constant. The simulator and the disks use the same seed, and would
     // otherwise get the same random numbers as this function.
     let mut choices = SplitMix64::new(seed ^ 0x686f_6c64_6661_7374);

@@ -25,16 +25,16 @@ use crate::trace;
 
 /// How long after a disk failure a node's messages are still tolerated, because they may already
 /// have been on their way out.
-const SEND_WINDOW_AFTER_FAILURE: Duration = Duration::from_millis(1);
+const SEND_GRACE_AFTER_DISK_FAILURE: Duration = Duration::from_millis(1);
 /// The time within which a process must exit after a disk error. Time in which the process is
 /// paused does not count.
-const EXIT_TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(2);
+const EXIT_TIMEOUT_AFTER_DISK_FAILURE: Duration = Duration::from_secs(2);
 /// The maximum number of violations that are kept.
 const VIOLATIONS_MAX: usize = 5;
 /// The gRPC services that a node must not answer after its disk has failed, because each of their
 /// responses is an acknowledgement, a vote or a result. The node may still report its own status to
 /// operators and peers.
-const SERVICES_FORBIDDEN_AFTER_FAILURE: [&str; 6] = [
+const SERVICES_FORBIDDEN_AFTER_DISK_FAILURE: [&str; 6] = [
     "/holdfast.v1.AccountService/",
     "/holdfast.v1.ItemService/",
     "/holdfast.v1.LifecycleService/",
@@ -44,7 +44,7 @@ const SERVICES_FORBIDDEN_AFTER_FAILURE: [&str; 6] = [
 ];
 /// The crash points that a node passes just before it acknowledges a synced log entry, sends a vote
 /// or returns a result.
-const ACK_CRASH_POINTS: [&str; 3] = [
+const CRASH_POINTS_BEFORE_ACK: [&str; 3] = [
     "log.synced-not-acknowledged",
     "vote.synced-not-sent",
     "apply.written-not-answered",
@@ -56,14 +56,14 @@ pub struct FailStopJudge(Mutex<FailStopJudgeState>);
 
 #[derive(Default)]
 struct FailStopJudgeState {
-    failed: BTreeMap<Node, FailedProcess>,
-    ended: BTreeMap<Node, EndedProcess>,
+    failed: BTreeMap<Node, ProcessWithFailedDisk>,
+    ended: BTreeMap<Node, ExitedProcess>,
     violations: Vec<Violation>,
     failures: BTreeMap<Node, u64>,
 }
 
 /// A process whose disk has failed.
-struct FailedProcess {
+struct ProcessWithFailedDisk {
     incarnation: u64,
     what: String,
     /// How long the process has run since its disk failed, or since it was last resumed.
@@ -73,7 +73,7 @@ struct FailedProcess {
 }
 
 /// A process that ended by itself.
-struct EndedProcess {
+struct ExitedProcess {
     incarnation: u64,
     written: Seq,
 }
@@ -93,7 +93,7 @@ impl FailStopJudge {
         trace::event("disk_failed", &format!("node={node} {error}"));
         inner.failed.insert(
             node,
-            FailedProcess {
+            ProcessWithFailedDisk {
                 incarnation,
                 what: error.to_string(),
                 ran_for: Duration::ZERO,
@@ -108,12 +108,12 @@ impl FailStopJudge {
     pub fn record_exit(&self, node: Node, incarnation: u64, written: Seq) {
         self.lock()
             .ended
-            .insert(node, EndedProcess { incarnation, written });
+            .insert(node, ExitedProcess { incarnation, written });
     }
 
     /// Records that a paused process continues. Its time limits start again, because it may still
     /// send the messages that it was sending when it was paused.
-    pub fn record_resume(&self, node: Node) {
+    pub fn record_process_resumed(&self, node: Node) {
         if let Some(failed) = self.lock().failed.get_mut(&node) {
             failed.checked_at = Instant::now();
             failed.ran_for = Duration::ZERO;
@@ -135,7 +135,7 @@ impl FailStopJudge {
             return;
         }
         let path = overheard.path.path();
-        if !SERVICES_FORBIDDEN_AFTER_FAILURE
+        if !SERVICES_FORBIDDEN_AFTER_DISK_FAILURE
             .iter()
             .any(|binding| path.starts_with(binding))
         {
@@ -143,25 +143,26 @@ impl FailStopJudge {
         }
         if let Some(node) = cluster.node_on_machine(overheard.from) {
             let incarnation = cluster.incarnation(node);
-            self.check_acknowledgement(node, incarnation, || format!("answered a call of {path}"));
+            self.check_no_ack_after_disk_failure(node, incarnation, || format!("answered a call of {path}"));
         }
     }
 
-    /// Reports a process that reaches one of the [`ACK_CRASH_POINTS`] after its disk has failed.
+    /// Reports a process that reaches one of the [`CRASH_POINTS_BEFORE_ACK`] after its disk has
+    /// failed.
     pub fn check_crash_point(&self, cluster: &Cluster, node: Node, point: &str) {
-        if ACK_CRASH_POINTS.contains(&point) {
+        if CRASH_POINTS_BEFORE_ACK.contains(&point) {
             let incarnation = cluster.incarnation(node);
-            self.check_acknowledgement(node, incarnation, || format!("passed {point}"));
+            self.check_no_ack_after_disk_failure(node, incarnation, || format!("passed {point}"));
         }
     }
 
-    fn check_acknowledgement(&self, node: Node, incarnation: u64, did: impl FnOnce() -> String) {
+    fn check_no_ack_after_disk_failure(&self, node: Node, incarnation: u64, did: impl FnOnce() -> String) {
         let mut inner = self.lock();
         let Some(failed) = inner.failed.get_mut(&node) else {
             return;
         };
-        failed.update_run_time();
-        if failed.incarnation != incarnation || failed.ran_for < SEND_WINDOW_AFTER_FAILURE || failed.reported
+        failed.update_time_since_failure();
+        if failed.incarnation != incarnation || failed.ran_for < SEND_GRACE_AFTER_DISK_FAILURE || failed.reported
         {
             return;
         }
@@ -184,8 +185,8 @@ impl FailStopJudge {
             if cluster.is_paused(*node) {
                 return true;
             }
-            failed.update_run_time();
-            if failed.ran_for > EXIT_TIMEOUT_AFTER_FAILURE && !failed.reported {
+            failed.update_time_since_failure();
+            if failed.ran_for > EXIT_TIMEOUT_AFTER_DISK_FAILURE && !failed.reported {
                 failed.reported = true;
                 wrong.push(format!(
                     "node {node} still runs {} ms after its disk failed: {}",
@@ -228,8 +229,8 @@ impl FailStopJudge {
     }
 }
 
-impl FailedProcess {
-    fn update_run_time(&mut self) {
+impl ProcessWithFailedDisk {
+    fn update_time_since_failure(&mut self) {
         self.ran_for += self.checked_at.elapsed();
         self.checked_at = Instant::now();
     }

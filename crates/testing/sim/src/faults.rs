@@ -217,7 +217,7 @@ impl FaultContext {
             Fault::Slow { factor } => network::slow_down_links(self, *factor, duration).await,
             Fault::Lossy { loss } => network::make_links_lossy(*loss, duration).await,
             Fault::Duplicates { share } => network::duplicate_requests(*share, duration).await,
-            Fault::LoseAnswers { target } => network::lose_answers(self, *target, duration).await,
+            Fault::LoseAnswers { target } => network::drop_responses_to_clients(self, *target, duration).await,
             Fault::LoseRequests { target } => network::lose_requests(self, *target, duration).await,
             Fault::PoorLink {
                 from,
@@ -241,7 +241,7 @@ impl FaultContext {
             }
             Fault::Stop { target } => process::stop(self, *target, duration).await,
             Fault::RestartStorm { target, every_ms } => {
-                process::restart_storm(self, *target, *every_ms, duration).await
+                process::kill_after_each_start(self, *target, *every_ms, duration).await
             }
             Fault::Pause { target } => process::pause(self, *target, duration).await,
             Fault::Blackout => process::power_off_all(self, duration).await,
@@ -275,7 +275,7 @@ impl FaultContext {
             Fault::Drain { target } => operators::drain(self, *target, duration).await,
             Fault::TriggerSnapshot { target } => operators::trigger_snapshot(self, *target, duration).await,
             Fault::Reindex => operators::reindex(self, duration).await,
-            Fault::Reconfigure { target } => operators::reconfigure(self, *target, duration).await,
+            Fault::Reconfigure { target } => operators::restart_with_other_settings(self, *target, duration).await,
             Fault::Misname { target, what } => {
                 mistakes::restart_with_wrong_id(self, *target, *what, duration).await
             }
@@ -293,7 +293,7 @@ impl FaultContext {
             Fault::EmptyDisk { target, told, times } => {
                 regions::wipe_disk_and_rejoin(self, *target, *told, *times).await
             }
-            Fault::EmptyMajority { told } => regions::wipe_majority(self, *told, duration).await,
+            Fault::EmptyMajority { told } => regions::wipe_disks_of_majority(self, *told, duration).await,
         }
     }
 

@@ -34,13 +34,13 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
-    AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemEvent, ItemView, Precondition, REALM_ITEMS_INDEX,
+    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
+    ItemCall, ItemEvent, ItemView, Precondition, REALM_PSEUDO_ACCOUNT,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT_RESTRICTION_CODE};
 pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEndTimes};
 pub use self::outcome::{
-    AccountView, ImportAction, Outcome, Output, RESTRICTING_SUFFIX, Reason, State, is_restricting_fingerprint,
+    AccountView, ImportAction, Outcome, Output, RESTRICTION_FINGERPRINT_SUFFIX, Reason, State, fingerprint_implies_restriction,
 };
 pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 
@@ -86,7 +86,7 @@ impl History {
     /// Adjusts the history for a network that may deliver a request twice. If the server refused
     /// one delivery, the other may still have been executed. So each refusal of a write becomes an
     /// unknown outcome, unless the service stored it for retries or it is an etag mismatch.
-    pub fn allow_duplicate_delivery(mut self) -> Self {
+    pub fn adjust_for_duplicate_delivery(mut self) -> Self {
         for operation in &mut self.operations {
             if let Outcome::DefinitelyNot(reason) = &operation.outcome
                 && operation.input.changed_account().is_some()
@@ -169,7 +169,7 @@ mod tests {
                 operations: vec![operation],
                 ..History::default()
             };
-            history.allow_duplicate_delivery().operations.remove(0).outcome
+            history.adjust_for_duplicate_delivery().operations.remove(0).outcome
         };
         assert_eq!(outcome(Reason::Other("NO_LEADER".into())), Outcome::Unknown);
         assert_eq!(outcome(Reason::RequestIdExpired), Outcome::Unknown);

@@ -245,10 +245,10 @@ fn check_unique_key_claims(
 /// Reports each row kind that still has rows of a realm that no longer exists.
 fn check_orphan_rows(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTreeSet<String>, EngineError> {
     /// Rows of these kinds survive the purge of their realm, until they expire.
-    const EXPIRING_KINDS: [RowKind; 3] = [RowKind::Request, RowKind::Due, RowKind::Change];
+    const KINDS_THAT_SURVIVE_REALM_PURGE: [RowKind; 3] = [RowKind::Request, RowKind::Due, RowKind::Change];
     let mut problems = BTreeSet::new();
     for kind in RowKind::ALL {
-        if !matches!(kind.owner(), Owner::Account | Owner::Realm) || EXPIRING_KINDS.contains(kind) {
+        if !matches!(kind.owner(), Owner::Account | Owner::Realm) || KINDS_THAT_SURVIVE_REALM_PURGE.contains(kind) {
             continue;
         }
         // The offset of the realm's number in a key depends on the column family. The number

@@ -72,7 +72,7 @@ type JudgeResult<T = ()> = Result<T, Violation>;
 
 /// The counters of a long-life run, and its violation, if any.
 #[derive(Default)]
-pub(crate) struct LifeResults {
+pub(crate) struct LongLifeResults {
     /// The number of faults of each kind.
     pub(crate) faults: BTreeMap<String, u64>,
     /// The number of calls with each outcome.
@@ -84,7 +84,7 @@ pub(crate) struct LifeResults {
 
 /// The state of a run in which the cluster is repeatedly lost and restored. All parts of the run
 /// share it. They run in one task, on a machine that no fault affects.
-struct LifeContext<'w> {
+struct LongLifeContext<'w> {
     cluster: &'w Arc<Cluster>,
     configuration: &'w Configuration,
     monitor: &'w Monitor,
@@ -102,7 +102,7 @@ struct LifeContext<'w> {
     /// The login codes that the next restore must invalidate, or that an earlier restore has
     /// invalidated.
     codes: RefCell<Vec<codes::MailedCode>>,
-    results: RefCell<LifeResults>,
+    results: RefCell<LongLifeResults>,
 }
 
 /// Runs the steps of `life`, in which the cluster is repeatedly lost and restored. The cluster's
@@ -112,8 +112,8 @@ pub(crate) async fn run(
     configuration: &Configuration,
     life: &Life,
     monitor: &Monitor,
-) -> LifeResults {
-    let world = LifeContext {
+) -> LongLifeResults {
+    let world = LongLifeContext {
         cluster,
         configuration,
         monitor,
@@ -140,13 +140,13 @@ pub(crate) async fn run(
         .await
         .inspect_err(|wrong| trace::event("violation", &wrong.message))
         .err();
-    LifeResults {
+    LongLifeResults {
         violation,
         ..world.results.take()
     }
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     async fn run_chapters(&self, life: &Life) -> JudgeResult {
         self.run_clients_for(DEFAULT_WORKLOAD_DURATION).await?;
         for chapter in &life.chapters {
@@ -159,9 +159,9 @@ impl LifeContext<'_> {
         self.await_member_convergence().await?;
         self.await_purges().await?;
         self.check_all_people().await?;
-        self.reread_sessions().await?;
+        self.reread_and_check_sessions().await?;
         self.request_erasure_compaction().await?;
-        self.await_erasures("clean", |status| status.clean_number).await?;
+        self.await_erasure_stage("clean", |status| status.clean_number).await?;
         sleep(receipts::CHECK_INTERVAL * 2).await;
         Ok(())
     }
@@ -202,7 +202,7 @@ impl LifeContext<'_> {
             Chapter::Fence => Box::pin(self.replace_serving_cluster()).await,
             Chapter::Stop => Box::pin(self.replace_stopped_cluster()).await,
             Chapter::Spare => self.restore_excluding_purge().await,
-            Chapter::Recover => self.recover_from_survivor().await,
+            Chapter::Recover => self.recover_from_surviving_node().await,
         }
     }
 
@@ -263,7 +263,7 @@ impl LifeContext<'_> {
                 .into_iter()
                 .all(|id| self.is_ready(id)))
         };
-        wait_until_or_report("ready", "all nodes are ready", all_ready).await
+        wait_until_or_report_violation("ready", "all nodes are ready", all_ready).await
     }
 
     /// The last log entry that a node has applied. 0 if the node is not running.
@@ -289,7 +289,7 @@ impl LifeContext<'_> {
 
 /// Waits until `condition` holds. Reports a violation of `judge` if that takes longer than
 /// [`RECOVERY_TIMEOUT`].
-async fn wait_until_or_report(
+async fn wait_until_or_report_violation(
     judge: &str,
     what: &str,
     condition: impl AsyncFn() -> JudgeResult<bool>,

@@ -1,10 +1,10 @@
 //! Judges that check the nodes during the run: Raft's invariants, equal replicas, and bounds.
 //!
 //! The monitor checks every node's status, log and disk each [`CHECK_INTERVAL`] of simulated time,
-//! and a single node when it passes one of the [`CHECKED_CRASH_POINTS`]. It only observes, and
-//! draws no random numbers, so a run is the same without it. It cannot see states that come and go
-//! between two checks. So the invariants are stated such that a violation stays visible: if a term
-//! had two leaders, two nodes remember leading it, and a lost entry stays lost.
+//! and a single node when it passes one of the [`CRASH_POINTS_THAT_TRIGGER_CHECK`]. It only
+//! observes, and draws no random numbers, so a run is the same without it. It cannot see states
+//! that come and go between two checks. So the invariants are stated such that a violation stays
+//! visible: if a term had two leaders, two nodes remember leading it, and a lost entry stays lost.
 //!
 //! Source of the invariants: Ongaro, *Consensus: Bridging Theory and Practice*, 2014, figure 3.2.
 
@@ -31,7 +31,7 @@ use crate::trace;
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The crash points at which the monitor checks a node at once, because each follows a change that
 /// could break an invariant.
-const CHECKED_CRASH_POINTS: [&str; 7] = [
+const CRASH_POINTS_THAT_TRIGGER_CHECK: [&str; 7] = [
     "apply.written-not-answered",
     "install.marked",
     "leadership.changed",
@@ -42,7 +42,7 @@ const CHECKED_CRASH_POINTS: [&str; 7] = [
 ];
 /// The maximum number of log entries in one comparison. It applies to a node's unapplied entries,
 /// and to the committed entries that a new leader must have.
-const COMPARED_ENTRIES_MAX: u64 = 64;
+const LOG_ENTRIES_PER_COMPARISON_MAX: u64 = 64;
 /// The maximum number of violations of one kind that are kept.
 const VIOLATIONS_MAX: usize = 5;
 /// The maximum number of tasks alive at once: clients, nodes, and every call between them. Several
@@ -126,7 +126,7 @@ impl Monitor {
         let seen = Arc::new(Mutex::new(MonitorState::default()));
         let stepping = Arc::clone(&seen);
         cluster.on_crash_point(move |cluster, id, point| {
-            if CHECKED_CRASH_POINTS.contains(&point) {
+            if CRASH_POINTS_THAT_TRIGGER_CHECK.contains(&point) {
                 lock(&stepping).check_node(cluster, id);
             }
         });
@@ -190,7 +190,7 @@ impl MonitorState {
             return;
         };
         let incarnation = cluster.incarnation(id);
-        let disks = cluster.disks(id).len();
+        let disks = cluster.all_disks_ever_used(id).len();
         let seen = self.nodes.entry(id).or_default();
         if seen.disks != disks {
             *seen = NodeState {
@@ -232,7 +232,7 @@ impl MonitorState {
         self.check_unapplied_entries(
             id,
             applied + 1,
-            last.min(applied + COMPARED_ENTRIES_MAX),
+            last.min(applied + LOG_ENTRIES_PER_COMPARISON_MAX),
             &*written,
         );
         self.check_durable_on_quorum(cluster, id, &status, applied);
@@ -350,7 +350,7 @@ impl MonitorState {
                 // The leader's entries must also equal the committed ones. This finds a different
                 // entry at the same index.
                 let purged = status.purged.map_or(0, |purged| purged.index);
-                let from = committed.saturating_sub(COMPARED_ENTRIES_MAX).max(purged + 1);
+                let from = committed.saturating_sub(LOG_ENTRIES_PER_COMPARISON_MAX).max(purged + 1);
                 self.check_applied_entries(id, from, committed, disk);
             }
         }

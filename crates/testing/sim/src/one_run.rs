@@ -30,7 +30,7 @@ use tracing::Level;
 
 pub(crate) use self::at_rest::wait_for_convergence;
 use self::at_rest::{
-    check_same_membership, extra_tasks, read_end_states, task_counts, wait_for_due_cleanups,
+    check_same_membership, surplus_tasks_by_location, read_end_states, task_counts, wait_for_due_cleanups,
 };
 use crate::cluster::Cluster;
 use crate::config::{Configuration, Fault, ScheduledFault};
@@ -49,21 +49,21 @@ use crate::{backups, faults, life, message_log, trace};
 pub(crate) const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for all requests in progress to finish, so that the cluster is idle when its
 /// tasks are counted.
-const DRAIN_DURATION: Duration = Duration::from_secs(20);
+const REQUEST_DRAIN_DURATION: Duration = Duration::from_secs(20);
 /// The maximum memory of a run in MiB: the whole cluster, all its disks, and the history. The peak
 /// over several hundred runs was 240 MiB. Exceeding the limit means that something grows without
 /// limit.
 const MEMORY_MAX_MIB: u64 = 400;
 /// How many more async tasks an idle cluster may have than a freshly restarted one. A few extra
 /// tasks are normal, such as streams to former members. More than this is a leak.
-const EXTRA_TASKS_MAX: usize = 40;
+const TASK_LEAK_THRESHOLD: usize = 40;
 
 /// The name of the fault injection point (`unlucky!`) that makes a new cluster bootstrap as if
 /// release 0.1.0 had created it.
-const BOOTSTRAP_AS_FIRST_RELEASE: &str = "bootstrap.at-level-1";
+const FIRST_RELEASE_BOOTSTRAP_MARK: &str = "bootstrap.at-level-1";
 /// The name of the fault injection point (`unlucky!`) that makes a new cluster bootstrap as if the
 /// previous release had created it.
-const BOOTSTRAP_AS_LAST_RELEASE: &str = "bootstrap.at-last-release";
+const PREVIOUS_RELEASE_BOOTSTRAP_MARK: &str = "bootstrap.at-last-release";
 
 /// Runs a configuration in this process, prints its trace and its summary, and writes a report if
 /// it fails. Then ends the process, with exit code 0 if the run passed, and 1 if it failed.
@@ -78,7 +78,7 @@ pub fn main(
     reports: Option<&Path>,
 ) -> Result<bool, ErrorMessage> {
     plant_bug(configuration.planted.as_deref())?;
-    install_unlikely_event_hook(&configuration);
+    install_fault_injection_hook(&configuration);
     trace::capture_logs(logs);
     let run_end = Arc::new(RunReporter {
         configuration,
@@ -122,17 +122,17 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 
 /// Production code uses `unlucky!` where an unlikely but allowed event can happen. In runs with an
 /// odd seed, this makes one in four of them happen. In the others, none does.
-/// [`BOOTSTRAP_AS_FIRST_RELEASE`] and [`BOOTSTRAP_AS_LAST_RELEASE`] are not random: the run's
-/// configuration sets them.
-fn install_unlikely_event_hook(configuration: &Configuration) {
+/// [`FIRST_RELEASE_BOOTSTRAP_MARK`] and [`PREVIOUS_RELEASE_BOOTSTRAP_MARK`] are not random: the
+/// run's configuration sets them.
+fn install_fault_injection_hook(configuration: &Configuration) {
     let is_level_1 = configuration.starts_at_feature_level_1();
     let is_upgraded = configuration.upgrade_final_after_s.is_some();
     let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_fault_injection_hook(Box::new(move |name| match name {
-        BOOTSTRAP_AS_FIRST_RELEASE => is_level_1,
-        BOOTSTRAP_AS_LAST_RELEASE => is_upgraded,
+        FIRST_RELEASE_BOOTSTRAP_MARK => is_level_1,
+        PREVIOUS_RELEASE_BOOTSTRAP_MARK => is_upgraded,
         // Never interrupt backups in a run that restores clusters. Such a run waits for each
         // cluster's first backup, and a retry would come only a minute later.
         "backup.interrupted" if is_life => false,
@@ -271,7 +271,7 @@ async fn check_after_faults(
         Err(why) => wrong.push(violation("liveness", why)),
         Ok(()) => {
             workload::final_reads(cluster, recorder, &configuration.realm).await;
-            sleep(DRAIN_DURATION).await;
+            sleep(REQUEST_DRAIN_DURATION).await;
             at_rest = task_counts();
         }
     }
@@ -302,15 +302,15 @@ async fn check_after_faults(
             }
             wait_for_due_cleanups(cluster).await;
             ends = read_end_states(cluster, &recorder.history(), wrong);
-            sleep(DRAIN_DURATION).await;
+            sleep(REQUEST_DRAIN_DURATION).await;
             let applied = ends.iter().map(|end| end.applied).max().unwrap_or(0);
             if let Err(why) = backups::check_restore(applied).await {
                 wrong.push(violation("backups", why));
             }
             let fresh = task_counts();
             people.check_final_state(RECOVERY_TIMEOUT).await;
-            let more = extra_tasks(&at_rest, &fresh);
-            if more.iter().map(|(count, _)| count).sum::<usize>() > EXTRA_TASKS_MAX {
+            let more = surplus_tasks_by_location(&at_rest, &fresh);
+            if more.iter().map(|(count, _)| count).sum::<usize>() > TASK_LEAK_THRESHOLD {
                 let message = format!("tasks at rest that freshly started nodes have not: {more:?}");
                 wrong.push(violation("bounds", message));
             }
@@ -333,7 +333,7 @@ fn check_history(history: &History, ends: &[EndState], configuration: &Configura
     // not prove that the request had no effect.
     let doubted = configuration
         .may_duplicate_requests()
-        .then(|| history.clone().allow_duplicate_delivery());
+        .then(|| history.clone().adjust_for_duplicate_delivery());
     let history = doubted.as_ref().unwrap_or(history);
     judges::all(history, ends, &rules)
 }

@@ -34,7 +34,7 @@ use crate::workload::convert::duration;
 
 /// The prefix of all markers. A marker is a unique string in an account's values, by which its data
 /// is found on a disk.
-pub(crate) const MARKER_PREFIX: &str = "zq9:";
+pub(crate) const PERSONAL_DATA_MARKER_PREFIX: &str = "zq9:";
 pub(crate) const REALM: &str = "realms/people";
 pub(crate) const CONSENT_PURPOSE: &str = "ads";
 /// The attribute that the realm's retention rules remove.
@@ -74,7 +74,7 @@ impl DataSubject {
     }
 
     /// Whether a request that would purge this account is still unanswered.
-    fn is_purge_unanswered(&self, side: usize) -> bool {
+    fn has_unanswered_purge_request(&self, side: usize) -> bool {
         self.pending == Some(Effect::Purged) && self.person.surviving_account_index(side) == FIRST_ACCOUNT
     }
 
@@ -117,8 +117,8 @@ pub(crate) fn account_name(id: &str) -> String {
     format!("{REALM}/accounts/{id}")
 }
 
-pub(crate) fn account_marker(id: &str) -> String {
-    format!("{MARKER_PREFIX}{id};")
+pub(crate) fn personal_data_marker(id: &str) -> String {
+    format!("{PERSONAL_DATA_MARKER_PREFIX}{id};")
 }
 
 /// Retries `$attempt` with new clients until it succeeds. After `$until`, its error is the result.
@@ -184,7 +184,7 @@ impl PrivacyWorkload {
         let work = self.cluster.operators_machine().spawn(async move {
             let watch = async {
                 while Instant::now() < until {
-                    drop(Box::pin(people.check_status()).await);
+                    drop(Box::pin(people.check_privacy_status()).await);
                     sleep(POLL_INTERVAL).await;
                 }
             };
@@ -203,7 +203,7 @@ impl PrivacyWorkload {
     }
 
     /// Reads the privacy status, and checks its statements about erasures and keys.
-    async fn check_status(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
+    async fn check_privacy_status(&self) -> Result<v1::GetPrivacyStatusResponse, ClientError> {
         let (client, request) = (self.cluster.operators_client(), v1::GetPrivacyStatusRequest {});
         let status = client.get_privacy_status(request, &self.call_options()).await?;
         self.check_root_key_version(&status);
@@ -224,7 +224,7 @@ impl PrivacyWorkload {
             .iter()
             .flat_map(|id| status.members.iter().map(move |one| (id, one.node_id)))
         {
-            if let Some(place) = self.cluster.disk(member).find(account_marker(id).as_bytes()) {
+            if let Some(place) = self.cluster.disk(member).find(personal_data_marker(id).as_bytes()) {
                 self.report_violation(
                     "erasure",
                     format!("the purge of {id} is clean, but node {member} has it in {place}"),
@@ -269,7 +269,7 @@ impl PrivacyWorkload {
             .request_compaction(client, options)
             .await
             .map_err(|error| error.to_string())?;
-        let status = self.check_status().await.map_err(|error| error.to_string())?;
+        let status = self.check_privacy_status().await.map_err(|error| error.to_string())?;
         let (erasures, mut members) = (status.erasures.clone().unwrap_or_default(), status.members.iter());
         let may_wait = members.any(|member| self.cluster.node(member.node_id).is_none());
         match erasures.recorded_number >= number && (erasures.clean_number >= number || may_wait) {
@@ -303,7 +303,7 @@ impl PrivacyWorkload {
         let people = self.notes.lock().people.clone();
         let accounts: Vec<_> = people.values().flat_map(DataSubject::accounts).collect();
         for (subject, side) in accounts {
-            if subject.is_purge_unanswered(side) {
+            if subject.has_unanswered_purge_request(side) {
                 continue;
             }
             let (id, stage) = (&subject.person.ids[side], subject.person.erasure_stage(side));
@@ -324,7 +324,7 @@ impl PrivacyWorkload {
                 found => found.map_err(failed)?.account.unwrap_or_default(),
             };
             let is_merged = !account.merged_into.is_empty();
-            if !is_merged && (is_gone || account.display_name != account_marker(id)) {
+            if !is_merged && (is_gone || account.display_name != personal_data_marker(id)) {
                 self.report_violation("erasure", format!("{id} is {stage:?}, but reads {account:?}"));
             }
             if account.attributes.contains_key(EXPIRING_ATTRIBUTE) {

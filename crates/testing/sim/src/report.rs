@@ -13,10 +13,10 @@ const CONTEXT_LINES_MAX: usize = 600;
 const SHOWN_OPERATIONS_MAX: usize = 200;
 /// The upper limit for how much time the report shows before and after each moment of the failure,
 /// in nanoseconds.
-const FAILURE_WINDOW_NS_MAX: u64 = 1_000_000_000;
+const CONTEXT_AROUND_FAILURE_NS_MAX: u64 = 1_000_000_000;
 /// The lower limit for how much time the report shows before and after each moment of the failure,
 /// in nanoseconds.
-const FAILURE_WINDOW_NS_MIN: u64 = 1_000_000;
+const CONTEXT_AROUND_FAILURE_NS_MIN: u64 = 1_000_000;
 
 /// Events in the trace that show what was done to the cluster, and how it reacted.
 const TIMELINE_EVENTS: [&str; 27] = [
@@ -96,7 +96,7 @@ fn write_report(
     )?;
     for line in trace
         .iter()
-        .filter(|line| TIMELINE_EVENTS.contains(&line_event(line)))
+        .filter(|line| TIMELINE_EVENTS.contains(&event_of_trace_line(line)))
     {
         writeln!(text, "{line}")?;
     }
@@ -136,13 +136,13 @@ fn write_report(
 }
 
 /// The time at the start of a line.
-fn line_time(line: &str) -> u64 {
+fn time_of_trace_line(line: &str) -> u64 {
     let first = line.split_whitespace().next();
     first.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
 /// The event that a line reports.
-fn line_event(line: &str) -> &str {
+fn event_of_trace_line(line: &str) -> &str {
     line.split_whitespace().nth(1).unwrap_or_default()
 }
 
@@ -157,10 +157,10 @@ fn failure_times(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> 
         .flat_map(|operation| [Some(operation.invoked), operation.returned])
         .flatten()
         .collect();
-    let violations = trace.iter().filter(|line| line_event(line) == "violation");
-    moments.extend(violations.map(|line| line_time(line)));
+    let violations = trace.iter().filter(|line| event_of_trace_line(line) == "violation");
+    moments.extend(violations.map(|line| time_of_trace_line(line)));
     if moments.is_empty() {
-        moments.extend(trace.last().map(|line| line_time(line)));
+        moments.extend(trace.last().map(|line| time_of_trace_line(line)));
     }
     moments
 }
@@ -168,14 +168,14 @@ fn failure_times(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> 
 /// Writes the lines around these times: one second before and after each, or less if that would be
 /// too many lines.
 fn write_lines_around(text: &mut String, moments: &BTreeSet<u64>, lines: &[String]) -> std::fmt::Result {
-    let mut within = FAILURE_WINDOW_NS_MAX;
+    let mut within = CONTEXT_AROUND_FAILURE_NS_MAX;
     let near = |line: &&String, within: u64| {
-        let at = line_time(line);
+        let at = time_of_trace_line(line);
         let range = at.saturating_sub(within)..=at.saturating_add(within);
         moments.range(range).next().is_some()
     };
     let count = |within: u64| lines.iter().filter(|line| near(line, within)).count();
-    while within > FAILURE_WINDOW_NS_MIN && count(within) > CONTEXT_LINES_MAX {
+    while within > CONTEXT_AROUND_FAILURE_NS_MIN && count(within) > CONTEXT_LINES_MAX {
         within /= 2;
     }
     writeln!(text, "({} ms before and after each moment)", within / 1_000_000)?;

@@ -106,7 +106,7 @@ impl RunReporter {
             }
             let message = format!("the run did not end within {} s of real time", timeout.as_secs());
             let summary = run.aborted_summary(message);
-            let history = run.recorder.try_history().unwrap_or_default();
+            let history = run.recorder.history_if_unlocked().unwrap_or_default();
             if let Err(why) = run.report_with_backtrace(&summary, &history, None) {
                 eprintln!("{why}");
             }
@@ -131,7 +131,7 @@ impl RunReporter {
             let message = panic.to_string().replace('\n', " ");
             tracing::error!("{message}");
             let summary = run.aborted_summary(message);
-            let history = run.recorder.try_history().unwrap_or_default();
+            let history = run.recorder.history_if_unlocked().unwrap_or_default();
             if let Err(why) = run.report_with_backtrace(&summary, &history, Some(&Backtrace::force_capture()))
             {
                 eprintln!("{why}");
@@ -142,7 +142,7 @@ impl RunReporter {
 
     /// The summary of a run that did not finish.
     fn aborted_summary(&self, message: String) -> Summary {
-        let history = self.recorder.try_history().unwrap_or_default();
+        let history = self.recorder.history_if_unlocked().unwrap_or_default();
         Summary {
             seed: self.configuration.seed,
             scenario: self.configuration.scenario.clone(),

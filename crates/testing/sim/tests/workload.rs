@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 use std::time::Instant;
 
 use holdfast_sim::config::{Action, Configuration, PermanentFault};
-use holdfast_sim::draw::draw_ordinary_run;
+use holdfast_sim::draw::draw_run_without_cluster_loss;
 use holdfast_sim::runner::regressions::StoredRun;
 
 /// Together, these seeds include every action. The first ones are usually enough.
@@ -34,7 +34,7 @@ fn fault_free_config(seed: u64) -> Configuration {
         founding: None,
         regions: None,
         ending: PermanentFault::Healed,
-        ..draw_ordinary_run(seed)
+        ..draw_run_without_cluster_loss(seed)
     }
 }
 

@@ -15,7 +15,7 @@ use crate::faulty::{FaultyDisk, FaultyEngine};
 const READ_DELAY: Duration = Duration::from_millis(10);
 
 /// A disk on which no row is cached, so each row that exists needs a disk read.
-fn cold_disk(rows: &[(Family, &'static str, &'static str)]) -> (FaultyDisk, FaultyEngine) {
+fn disk_with_cold_cache(rows: &[(Family, &'static str, &'static str)]) -> (FaultyDisk, FaultyEngine) {
     let disk = FaultyDisk::new(1);
     let engine = disk.open().unwrap();
     let mut batch = Batch::default();
@@ -27,14 +27,14 @@ fn cold_disk(rows: &[(Family, &'static str, &'static str)]) -> (FaultyDisk, Faul
     (disk, engine)
 }
 
-fn owner_of(rows: &dyn View, claim: &str) -> Option<Bytes> {
+fn account_owning_claim(rows: &dyn View, claim: &str) -> Option<Bytes> {
     let owner = rows.get(Family::Claim, claim.as_bytes()).unwrap()?;
     rows.get(Family::Account, &owner).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn many_lookups_take_as_long_as_one() {
-    let (_disk, engine) = cold_disk(&[
+    let (_disk, engine) = disk_with_cold_cache(&[
         (Family::Claim, "a@x", "a"),
         (Family::Claim, "b@x", "b"),
         (Family::Account, "a", "Ann"),
@@ -43,7 +43,7 @@ async fn many_lookups_take_as_long_as_one() {
     let claims = ["b@x", "c@x", "a@x"];
     let mut readings = claims.map(|_| Reading::new(RowExpectation::Present));
     let began = Instant::now();
-    let look_up = |at: usize, rows: Arc<dyn View>| owner_of(&*rows, claims[at]);
+    let look_up = |at: usize, rows: Arc<dyn View>| account_owning_claim(&*rows, claims[at]);
     complete(&engine.view().into(), &mut readings, look_up)
         .await
         .unwrap();
@@ -54,7 +54,7 @@ async fn many_lookups_take_as_long_as_one() {
 
 #[tokio::test(start_paused = true)]
 async fn other_spellings_of_a_likely_row_are_not_fetched() {
-    let (_disk, engine) = cold_disk(&[(Family::Account, "a", "1"), (Family::Account, "A", "22")]);
+    let (_disk, engine) = disk_with_cold_cache(&[(Family::Account, "a", "1"), (Family::Account, "A", "22")]);
     let either = |_, rows: Arc<dyn View>| {
         let get = |key: &[u8]| rows.get(Family::Account, key).unwrap();
         get(b"a").or_else(|| get(b"A"))
@@ -71,11 +71,11 @@ async fn other_spellings_of_a_likely_row_are_not_fetched() {
 
 #[tokio::test(start_paused = true)]
 async fn a_result_is_carried_over_only_to_the_same_rows() {
-    let (disk, engine) = cold_disk(&[(Family::Claim, "a@x", "a"), (Family::Account, "a", "Ann")]);
+    let (disk, engine) = disk_with_cold_cache(&[(Family::Claim, "a@x", "a"), (Family::Account, "a", "Ann")]);
     let runs = AtomicUsize::new(0);
     let look_up = |rows: Arc<dyn View>| {
         runs.fetch_add(1, Ordering::Relaxed);
-        owner_of(&*rows, "a@x")
+        account_owning_claim(&*rows, "a@x")
     };
     let mut readings = [Reading::new(RowExpectation::Present)];
     let first = engine.view().into();

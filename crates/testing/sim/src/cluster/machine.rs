@@ -20,7 +20,7 @@ use crate::trace;
 
 /// How long a process keeps running after a fatal error. The simulation reports any response in
 /// this time as a violation.
-const FATAL_GRACE_PERIOD: Duration = Duration::from_millis(100);
+const EXIT_DELAY_AFTER_FATAL_ERROR: Duration = Duration::from_millis(100);
 
 /// A simulated machine that runs one node.
 pub(super) struct Machine {
@@ -160,7 +160,7 @@ impl ProcessContext {
     async fn exit_after_grace_period(&self, incarnation: u64, message: String) {
         self.record_exit(incarnation, "fatal", message);
         self.state().running = None;
-        tokio::time::sleep(FATAL_GRACE_PERIOD).await;
+        tokio::time::sleep(EXIT_DELAY_AFTER_FATAL_ERROR).await;
     }
 
     fn record_exit(&self, incarnation: u64, what: &str, message: String) {

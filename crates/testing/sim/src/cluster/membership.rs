@@ -30,7 +30,7 @@ pub(crate) struct MembershipChanges {
 impl MembershipChanges {
     /// Returns the voters that are not being removed, and how many of those are lost (their data is
     /// destroyed, or they are about to be replaced).
-    fn count_staying_and_lost_voters(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
+    fn staying_voters_and_lost_count(&self, voters: &[NodeId]) -> (Vec<NodeId>, usize) {
         let stays = |voter: &&NodeId| !self.leaving.contains(voter);
         let staying: Vec<_> = voters.iter().filter(stays).copied().collect();
         let lost = self.count_lost_voters(&staying);
@@ -53,14 +53,14 @@ impl Cluster {
     ///
     /// Also returns false while a membership change is in progress, because a quorum of the
     /// previous membership may be needed too.
-    pub(crate) fn try_mark_lost(&self, id: NodeId) -> bool {
+    pub(crate) fn try_mark_data_lost(&self, id: NodeId) -> bool {
         if !self.is_membership_stable() {
             return false;
         }
         let voters = self.voters();
         let mut change = self.membership_changes();
         // A member that is being removed still counts as a voter until the removal is complete.
-        let (staying, lost) = change.count_staying_and_lost_voters(&voters);
+        let (staying, lost) = change.staying_voters_and_lost_count(&voters);
         let bears = |voters: usize, lost: usize| lost < (voters - 1) / 2;
         let may = staying.contains(&id)
             && bears(staying.len(), lost)
@@ -77,7 +77,7 @@ impl Cluster {
         if !voters.contains(&id) || !change.leaving.insert(id) {
             return false;
         }
-        let (staying, lost) = change.count_staying_and_lost_voters(&voters);
+        let (staying, lost) = change.staying_voters_and_lost_count(&voters);
         let may = staying.len() >= voters_min && lost <= (staying.len() - 1) / 2;
         if !may {
             change.leaving.remove(&id);
@@ -107,7 +107,7 @@ impl Cluster {
         let running = self.all_node_ids().into_iter().filter_map(|id| self.node(id));
         running
             .map(|node| node.group().status())
-            .max_by_key(|status| (membership_index(status), status.applied))
+            .max_by_key(|status| (membership_log_index(status), status.applied))
     }
 
     /// Whether no membership change is in progress: the newest membership is committed, and it is
@@ -142,7 +142,7 @@ fn voter_machine_ids(status: &GroupStatus) -> Vec<NodeId> {
 }
 
 /// The log index of the entry that contains the membership.
-fn membership_index(status: &GroupStatus) -> Option<u64> {
+fn membership_log_index(status: &GroupStatus) -> Option<u64> {
     let (_term, index) = status.membership_id.split_once('-')?;
     index.parse().ok()
 }

@@ -111,7 +111,7 @@ impl Cluster {
             state.pauses == 0
         };
         if go {
-            self.fail_stop.record_resume(id);
+            self.fail_stop.record_process_resumed(id);
             network::thaw(machine.host.id());
             self.handle.resume(machine.host.id());
             trace::event("resume", &format!("node={id}"));
@@ -138,7 +138,7 @@ impl Cluster {
             (paused, state.running.is_some())
         };
         if paused {
-            self.fail_stop.record_resume(id);
+            self.fail_stop.record_process_resumed(id);
             network::thaw(self.machine_id(id));
             self.handle.resume(self.machine_id(id));
         }
@@ -156,7 +156,7 @@ impl Cluster {
 }
 
 /// Restarts processes that ended by themselves.
-pub(super) async fn supervise(cluster: Arc<Cluster>, mut ends: mpsc::UnboundedReceiver<NodeId>) {
+pub(super) async fn restart_exited_processes(cluster: Arc<Cluster>, mut ends: mpsc::UnboundedReceiver<NodeId>) {
     while let Some(id) = ends.recv().await {
         let cluster = Arc::clone(&cluster);
         let incarnation = cluster.incarnation(id);

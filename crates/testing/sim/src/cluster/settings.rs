@@ -14,7 +14,7 @@ pub(super) const CLIENT_PORT: u16 = 7100;
 pub(super) const ADMIN_PORT: u16 = 7200;
 pub(super) const PEER_PORT: u16 = 7300;
 /// The peer port of nodes whose address a fault has changed.
-pub(super) const MOVED_NODE_PEER_PORT: u16 = 7301;
+pub(super) const CHANGED_PEER_PORT: u16 = 7301;
 pub(super) const CLUSTER_ID: uuid::Uuid = uuid::Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0001);
 /// The id of another cluster. Nodes that are configured with it must be rejected.
 pub(super) const OTHER_CLUSTER_ID: uuid::Uuid =

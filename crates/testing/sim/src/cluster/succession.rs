@@ -12,14 +12,14 @@ use super::settings::{CLUSTER_ID, initial_member, node_config};
 use super::{Cluster, lock};
 
 /// The settings that all nodes share in a run whose cluster is repeatedly lost and restored.
-pub(super) struct LifeSettings {
+pub(super) struct LongLifeSettings {
     pub(super) founds_on_command: bool,
     pub(super) log_entries: u64,
     pub(super) voters: u64,
 }
 
 /// The id of the cluster whose first node is `first`.
-fn cluster_id_of(first: NodeId) -> Uuid {
+fn cluster_id_for_first_node(first: NodeId) -> Uuid {
     Uuid::from_u128(CLUSTER_ID.as_u128() + (u128::from(first - 1) << 8))
 }
 
@@ -30,7 +30,7 @@ impl Cluster {
 
     /// The id of the current cluster.
     pub(crate) fn id(&self) -> Uuid {
-        cluster_id_of(self.first_node_id())
+        cluster_id_for_first_node(self.first_node_id())
     }
 
     /// The ids of all clusters so far.
@@ -38,7 +38,7 @@ impl Cluster {
         [1].iter()
             .chain(&*lock(&self.restored_nodes))
             .copied()
-            .map(cluster_id_of)
+            .map(cluster_id_for_first_node)
             .collect()
     }
 
@@ -50,9 +50,9 @@ impl Cluster {
             .collect()
     }
 
-    /// Adds the [`LifeSettings`] to a node's configuration. Only runs whose cluster is repeatedly
-    /// lost and restored have them.
-    pub(super) fn configure_for_restore_run(&self, config: &mut Config) {
+    /// Adds the [`LongLifeSettings`] to a node's configuration. Only runs whose cluster is
+    /// repeatedly lost and restored have them.
+    pub(super) fn apply_long_life_settings(&self, config: &mut Config) {
         let Some(succession) = &self.succession else {
             return;
         };
@@ -70,10 +70,10 @@ impl Cluster {
     }
 
     /// The ID and the first node of the cluster that the next restore creates.
-    pub(crate) fn next_cluster(&self) -> NewCluster {
+    pub(crate) fn next_restored_cluster(&self) -> NewCluster {
         let first = initial_member(self.next_unused_node_id());
         NewCluster {
-            cluster_id: ClusterId(cluster_id_of(first.id)),
+            cluster_id: ClusterId(cluster_id_for_first_node(first.id)),
             node_id: first.id,
             addresses: PeerAddresses {
                 peer: first.peer,
@@ -84,9 +84,9 @@ impl Cluster {
         }
     }
 
-    /// Starts the first node of the [`next_cluster`](Self::next_cluster) on a disk with the
-    /// restored state.
-    pub(crate) fn start_next_cluster(&self, disk: FaultyDisk) {
+    /// Starts the first node of the [`next_restored_cluster`](Self::next_restored_cluster) on a
+    /// disk with the restored state.
+    pub(crate) fn start_next_restored_cluster(&self, disk: FaultyDisk) {
         let id = self.next_unused_node_id();
         lock(&self.restored_nodes).push(id);
         let has_old_file = self.succession.as_ref().is_some_and(|one| !one.founds_on_command);

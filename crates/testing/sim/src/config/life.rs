@@ -8,7 +8,7 @@ use super::Fault;
 
 /// One in this many seeds gives a run in which the cluster is lost and restored. The interval is
 /// odd, so that both odd and even seeds give such runs.
-const LONG_LIFE_SEED_INTERVAL: u64 = 11;
+const SEEDS_PER_LONG_LIFE_RUN: u64 = 11;
 
 /// A long life: a run in which the same simulated users work on a cluster, and then on the clusters
 /// that are restored from it.
@@ -28,7 +28,7 @@ pub struct Life {
 impl Life {
     /// Whether this seed gives a long life (a run with restores) instead of an ordinary run.
     pub fn is_long_life_seed(seed: u64) -> bool {
-        seed.is_multiple_of(LONG_LIFE_SEED_INTERVAL)
+        seed.is_multiple_of(SEEDS_PER_LONG_LIFE_RUN)
     }
 }
 

@@ -24,14 +24,14 @@ pub(crate) type ArmedFaults = Arc<Mutex<BTreeMap<String, Vec<ArmedFault>>>>;
 pub(crate) struct ArmedFault {
     /// How many more times nodes must pass the crash point before the fault happens.
     passes: u64,
-    what: CrashEffect,
+    what: CrashPointFault,
     /// Receives the node that the fault affected.
     tell: oneshot::Sender<NodeId>,
 }
 
 /// The fault that is injected into the node that passes a crash point.
 #[derive(Clone, Copy)]
-enum CrashEffect {
+enum CrashPointFault {
     PowerCut,
     Disk(DiskFailure),
     Reset,
@@ -140,21 +140,21 @@ pub(crate) fn install_crash_hook(cluster: &Arc<Cluster>) {
             }
             waiting.remove(0)
         };
-        if let CrashEffect::CutTo(receiver) = armed.what {
+        if let CrashPointFault::CutTo(receiver) = armed.what {
             if armed.tell.send(id).is_ok() {
                 trace::event("cut", &format!("node={id} point={point}"));
                 cluster.links().cut(cluster.machine_id(id), receiver);
             }
             return false;
         }
-        if let CrashEffect::Reset = armed.what {
+        if let CrashPointFault::Reset = armed.what {
             if armed.tell.send(id).is_ok() {
                 trace::event("reset", &format!("node={id} point={point}"));
                 network::reset(cluster.machine_id(id));
             }
             return false;
         }
-        if let CrashEffect::Disk(how) = armed.what {
+        if let CrashPointFault::Disk(how) = armed.what {
             // Fail the disk only if the task that armed the fault is still waiting, because that
             // task repairs the disk afterwards.
             if armed.tell.send(id).is_ok() {
@@ -187,7 +187,7 @@ pub(super) fn clear_armed_faults(cluster: &Cluster) {
 /// that point are skipped.
 pub(super) async fn cut_power_at(run: &FaultContext, point: &str, passes: u64, duration: Duration) -> bool {
     let until = Instant::now() + duration;
-    let Some(id) = arm_fault_and_wait(run, point, passes, CrashEffect::PowerCut, duration).await else {
+    let Some(id) = arm_fault_and_wait(run, point, passes, CrashPointFault::PowerCut, duration).await else {
         return false;
     };
     sleep(POWER_OFF_DURATION).await;
@@ -205,7 +205,7 @@ pub(super) async fn fail_disk_at(
     how: DiskFailure,
     duration: Duration,
 ) -> bool {
-    let Some(id) = arm_fault_and_wait(run, point, passes, CrashEffect::Disk(how), duration).await else {
+    let Some(id) = arm_fault_and_wait(run, point, passes, CrashPointFault::Disk(how), duration).await else {
         return false;
     };
     sleep(DISK_FAILURE_DURATION).await;
@@ -221,7 +221,7 @@ pub(super) async fn reset_connections_at(
     passes: u64,
     duration: Duration,
 ) -> bool {
-    arm_fault_and_wait(run, point, passes, CrashEffect::Reset, duration)
+    arm_fault_and_wait(run, point, passes, CrashPointFault::Reset, duration)
         .await
         .is_some()
 }
@@ -234,7 +234,7 @@ pub(super) async fn cut_link_at(
     receiver: MachineId,
     at_most: Duration,
 ) -> Option<NodeId> {
-    arm_fault_and_wait(run, point, 0, CrashEffect::CutTo(receiver), at_most).await
+    arm_fault_and_wait(run, point, 0, CrashPointFault::CutTo(receiver), at_most).await
 }
 
 /// Arms a fault at a crash point, and waits until it has hit a node. Returns that node.
@@ -242,7 +242,7 @@ async fn arm_fault_and_wait(
     run: &FaultContext,
     point: &str,
     passes: u64,
-    what: CrashEffect,
+    what: CrashPointFault,
     at_most: Duration,
 ) -> Option<NodeId> {
     let (tell, told) = oneshot::channel();

@@ -12,12 +12,12 @@ use crate::cluster::Cluster;
 use crate::config::{DamagedPart, Target};
 
 /// The minimum free space on a disk that is about to be full, in bytes.
-const FREE_BYTES_MIN: u64 = 8 * 1024;
+const FILLED_DISK_FREE_BYTES_MIN: u64 = 8 * 1024;
 /// The minimum duration of a sync on a failing disk.
 const FAILING_SYNC_DELAY: Duration = Duration::from_millis(150);
 /// How long a node with a wiped disk is isolated. At startup, the node asks the others whether they
 /// know its ID. It gives up before the isolation ends, and so starts without an answer.
-const ISOLATION_DURATION: Duration = Duration::from_millis(2_500);
+const WIPED_NODE_ISOLATION_DURATION: Duration = Duration::from_millis(2_500);
 /// The storage key of the Raft vote: the shard number and a tag byte (see `holdfast_consensus`).
 const VOTE_KEY: &[u8] = &[0, 0, 0, 0, b'v'];
 /// How long a machine stays without power.
@@ -37,7 +37,7 @@ pub(super) async fn slow_down_syncs(
 
 /// Applies a fault to a node's disk for a while. Returns whether the disk reported an error to the
 /// node in that time.
-async fn inject_disk_error(
+async fn inject_fault_and_detect_error(
     run: &FaultContext,
     target: Target,
     duration: Duration,
@@ -69,7 +69,7 @@ pub(super) async fn block_writes(run: &FaultContext, target: Target, duration: D
         .configure(|faults| faults.stall = WriteStallState::Stopped);
     tokio::select! {
         biased;
-        () = run.cluster.wait_blocked_write(id) => {
+        () = run.cluster.wait_for_stalled_write(id) => {
             run.cluster.pause(id);
             sleep_until(ends).await;
             run.cluster.resume(id);
@@ -82,12 +82,12 @@ pub(super) async fn block_writes(run: &FaultContext, target: Target, duration: D
 
 /// The next sync fails, and unsynced data is undefined afterwards.
 pub(super) async fn inject_sync_failure(run: &FaultContext, target: Target, duration: Duration) -> bool {
-    inject_disk_error(run, target, duration, |faults| faults.fail_next_sync = true).await
+    inject_fault_and_detect_error(run, target, duration, |faults| faults.fail_next_sync = true).await
 }
 
 /// Reads fail.
 pub(super) async fn inject_read_errors(run: &FaultContext, target: Target, duration: Duration) -> bool {
-    inject_disk_error(run, target, duration, make_unreadable).await
+    inject_fault_and_detect_error(run, target, duration, make_unreadable).await
 }
 
 /// A failing disk: reads fail, and syncs are slow, so that the failure comes while other requests
@@ -107,9 +107,9 @@ pub(super) async fn fill_disk(
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    let room = run.cluster.disk(id).used_bytes() + (FREE_BYTES_MIN << choices.below(9));
+    let room = run.cluster.disk(id).used_bytes() + (FILLED_DISK_FREE_BYTES_MIN << choices.below(9));
     let full = |faults: &mut Faults| faults.capacity_bytes = Some(room);
-    inject_disk_error(run, Target::Node(id), duration, full).await
+    inject_fault_and_detect_error(run, Target::Node(id), duration, full).await
 }
 
 /// The power is cut, and a bit of the synced data changes. The node's copy is lost, so the node is
@@ -123,7 +123,7 @@ pub(super) async fn inject_bit_flip(
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    if !run.cluster.try_mark_lost(id) {
+    if !run.cluster.try_mark_data_lost(id) {
         return false;
     }
     run.cluster.block_restart(id);
@@ -159,7 +159,7 @@ pub(super) async fn inject_bit_rot(run: &FaultContext, target: Target, duration:
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    if !run.cluster.try_mark_lost(id) {
+    if !run.cluster.try_mark_data_lost(id) {
         return false;
     }
     let flipped = run.cluster.disk(id).flip_bit_in(Family::Account);
@@ -174,7 +174,7 @@ pub(super) async fn wipe_disk(run: &FaultContext, target: Target, told: bool, du
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    if !run.cluster.try_mark_lost(id) {
+    if !run.cluster.try_mark_data_lost(id) {
         return false;
     }
     run.cluster.block_restart(id);
@@ -183,7 +183,7 @@ pub(super) async fn wipe_disk(run: &FaultContext, target: Target, told: bool, du
     run.cluster.wipe_disk(id);
     run.cluster.unblock_restart(id);
     if !told {
-        network::isolate_machine(run, run.cluster.machine_id(id), ISOLATION_DURATION).await;
+        network::isolate_machine(run, run.cluster.machine_id(id), WIPED_NODE_ISOLATION_DURATION).await;
     }
     sleep(duration / 2).await;
     operators::replace_by_new_node(run, id, duration / 2).await;

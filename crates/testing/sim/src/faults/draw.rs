@@ -19,19 +19,19 @@ use crate::config::{
 const WARM_UP_MS: u64 = 3_000;
 /// The interval between the extra faults that are injected to make a node reach a crash point, in
 /// milliseconds.
-const TRIGGER_FAULT_INTERVAL_MS: u64 = 600;
+const CRASH_POINT_TRIGGER_INTERVAL_MS: u64 = 600;
 
 /// Creates a fault of one kind. The second argument is the number of initial members.
-type DrawFault = fn(&mut SplitMix64, u64) -> Fault;
+type FaultGenerator = fn(&mut SplitMix64, u64) -> Fault;
 
 /// A kind of fault: how it is drawn, how long it lasts, and the maximum number of times per run.
 struct FaultKind {
-    make: DrawFault,
+    make: FaultGenerator,
     lasts_ms: (u64, u64),
     times_max: u64,
 }
 
-const fn fault_kind(make: DrawFault, lasts_ms: (u64, u64), times_max: u64) -> FaultKind {
+const fn fault_kind(make: FaultGenerator, lasts_ms: (u64, u64), times_max: u64) -> FaultKind {
     FaultKind {
         make,
         lasts_ms,
@@ -400,7 +400,7 @@ fn add_crash_point_triggers(choices: &mut SplitMix64, faults: &mut Vec<Scheduled
                 .into_iter()
                 .enumerate()
             {
-                let after_ms = 200 + TRIGGER_FAULT_INTERVAL_MS * number as u64;
+                let after_ms = 200 + CRASH_POINT_TRIGGER_INTERVAL_MS * number as u64;
                 provocations.push(ScheduledFault {
                     at_ms: scheduled.at_ms + after_ms,
                     for_ms: scheduled.for_ms.saturating_sub(after_ms),

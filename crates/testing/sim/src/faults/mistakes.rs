@@ -15,7 +15,7 @@ use crate::trace;
 /// How long the node of another cluster receives no messages after its start. Without this
 /// isolation, it would learn at once that it does not belong to this cluster, and would not start.
 /// With it, the node campaigns for election among this cluster's members before they reject it.
-const ISOLATION_DURATION: Duration = Duration::from_millis(1_700);
+const FOREIGN_NODE_ISOLATION_DURATION: Duration = Duration::from_millis(1_700);
 
 /// The node restarts with a wrong cluster id or node id in its configuration, and with the right
 /// one when the fault ends.
@@ -69,13 +69,13 @@ pub(super) async fn start_foreign_node(run: &FaultContext, duration: Duration) -
             Err(error) => trace::event("stranger", &format!("refused: {error}")),
         }
     });
-    network::isolate_machine(run, machine.id(), ISOLATION_DURATION).await;
-    let taken_in = operators::try_add_learner(run, id, at).await;
+    network::isolate_machine(run, machine.id(), FOREIGN_NODE_ISOLATION_DURATION).await;
+    let taken_in = operators::try_add_invalid_learner(run, id, at).await;
     assert!(!taken_in, "a node of another cluster became a member");
-    let renamed = operators::try_add_learner(run, id, member_addresses(1)).await;
+    let renamed = operators::try_add_invalid_learner(run, id, member_addresses(1)).await;
     assert!(!renamed, "node 1 became a member again under the id {id}");
     sleep_until(until).await;
     process.abort();
-    run.cluster.switch_off_outside_machine(&machine);
+    run.cluster.switch_off_non_node_machine(&machine);
     true
 }

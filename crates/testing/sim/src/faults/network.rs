@@ -75,7 +75,7 @@ impl NetworkSlowdowns {
     pub(crate) fn reset(&self) {
         let mut factors = self.factors.lock();
         factors.clear();
-        self.set_latencies(&factors);
+        self.apply_latency_factors(&factors);
         network::change_conditions(|weather| {
             weather.loss = self.healthy.loss;
             weather.silent = self.healthy.silent;
@@ -86,7 +86,7 @@ impl NetworkSlowdowns {
     fn add_latency_factor(&self, factor: u32) {
         let mut factors = self.factors.lock();
         factors.push(factor);
-        self.set_latencies(&factors);
+        self.apply_latency_factors(&factors);
     }
 
     /// Undoes one [`add_latency_factor`](Self::add_latency_factor).
@@ -95,10 +95,10 @@ impl NetworkSlowdowns {
         if let Some(at) = factors.iter().position(|other| *other == factor) {
             factors.swap_remove(at);
         }
-        self.set_latencies(&factors);
+        self.apply_latency_factors(&factors);
     }
 
-    fn set_latencies(&self, factors: &[u32]) {
+    fn apply_latency_factors(&self, factors: &[u32]) {
         let slowest = factors.iter().copied().max().unwrap_or(1);
         let (least, most) = (self.healthy.latency_min_us, self.healthy.latency_max_us);
         network::change_conditions(|weather| {
@@ -191,7 +191,7 @@ pub(super) async fn cut_random_links(
 }
 
 /// A node's answers do not reach clients.
-pub(super) async fn lose_answers(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn drop_responses_to_clients(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };

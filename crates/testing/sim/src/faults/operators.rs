@@ -32,7 +32,7 @@ const OPERATOR_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long [`finish_pending_changes`] keeps retrying the operators' unfinished changes.
-const PENDING_CHANGES_TIMEOUT: Duration = Duration::from_secs(120);
+const FINISH_PENDING_CHANGES_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A new node joins as a learner and becomes a voter.
 pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
@@ -40,7 +40,7 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
         return false;
     }
     let until = Instant::now() + duration;
-    let id = run.cluster.add_machine_for_joining();
+    let id = run.cluster.add_machine_for_new_node();
     run.cluster.membership_changes().joining.insert(id);
     let cluster = run.cluster.clone();
     on_operators_machine(
@@ -54,11 +54,11 @@ pub(super) async fn add_node(run: &FaultContext, duration: Duration) -> bool {
 
 /// Like [`add_node`], but returns as soon as the node votes.
 pub(crate) async fn add_voter(cluster: &Cluster) -> bool {
-    let id = cluster.add_machine_for_joining();
+    let id = cluster.add_machine_for_new_node();
     Box::pin(add_and_promote_node(
         cluster,
         id,
-        Instant::now() + PENDING_CHANGES_TIMEOUT,
+        Instant::now() + FINISH_PENDING_CHANGES_TIMEOUT,
     ))
     .await;
     cluster.voters().contains(&id)
@@ -106,7 +106,7 @@ pub(super) async fn remove_node(run: &FaultContext, target: Target, duration: Du
         trace_result("remove", id, &result);
     }
     if removed {
-        let back = try_add_learner(run, id, member_addresses(id)).await;
+        let back = try_add_invalid_learner(run, id, member_addresses(id)).await;
         assert!(
             !back,
             "the removed node {id} became a member again under its old id"
@@ -120,7 +120,7 @@ pub(super) async fn remove_node(run: &FaultContext, target: Target, duration: Du
 }
 
 /// Asks once to add a node that the cluster must reject. Returns whether it was added.
-pub(super) async fn try_add_learner(run: &FaultContext, id: NodeId, addresses: v1::MemberAddresses) -> bool {
+pub(super) async fn try_add_invalid_learner(run: &FaultContext, id: NodeId, addresses: v1::MemberAddresses) -> bool {
     let client = run.cluster.operators_client();
     let request = v1::AddLearnerRequest {
         node_id: id,
@@ -163,7 +163,7 @@ pub(super) async fn replace_node(run: &FaultContext, target: Target, duration: D
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    if !run.cluster.try_mark_lost(id) {
+    if !run.cluster.try_mark_data_lost(id) {
         return false;
     }
     replace_by_new_node(run, id, duration).await;
@@ -173,7 +173,7 @@ pub(super) async fn replace_node(run: &FaultContext, target: Target, duration: D
 /// Adds a new machine and replaces a member by it.
 pub(super) async fn replace_by_new_node(run: &FaultContext, old: NodeId, duration: Duration) {
     let until = Instant::now() + duration;
-    let new = run.cluster.add_machine_for_joining();
+    let new = run.cluster.add_machine_for_new_node();
     run.cluster.membership_changes().replacing.insert(old, new);
     let cluster = run.cluster.clone();
     on_operators_machine(
@@ -190,7 +190,7 @@ pub(super) async fn change_node_address(run: &FaultContext, target: Target, dura
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    if !run.cluster.try_mark_lost(id) {
+    if !run.cluster.try_mark_data_lost(id) {
         return false;
     }
     let until = Instant::now() + duration;
@@ -210,11 +210,11 @@ pub(super) async fn fail_over_to_standby(run: &FaultContext, target: Target, dur
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
-    if !run.cluster.try_mark_lost(id) {
+    if !run.cluster.try_mark_data_lost(id) {
         return false;
     }
     let until = Instant::now() + duration;
-    let spare = run.cluster.add_machine_for_joining();
+    let spare = run.cluster.add_machine_for_new_node();
     let cluster = run.cluster.clone();
     on_operators_machine(run, async move { ensure_learner(&cluster, spare, until).await }).await;
     run.cluster.block_restart(id);
@@ -314,7 +314,7 @@ pub(super) async fn trigger_snapshot(run: &FaultContext, target: Target, duratio
 pub(super) async fn reindex(run: &FaultContext, duration: Duration) -> bool {
     let until = Instant::now() + duration;
     let client = run.cluster.operators_client();
-    let before = on_operators_machine(run, async move { declare_indexes(&client, Vec::new()).await }).await;
+    let before = on_operators_machine(run, async move { replace_indexed_fields(&client, Vec::new()).await }).await;
     trace_result("drop indexes", 0, &before);
     sleep_until(until).await;
     let Ok(fields) = before else { return false };
@@ -322,13 +322,13 @@ pub(super) async fn reindex(run: &FaultContext, duration: Duration) -> bool {
         return false;
     }
     let client = run.cluster.operators_client();
-    let again = on_operators_machine(run, async move { declare_indexes(&client, fields).await }).await;
+    let again = on_operators_machine(run, async move { replace_indexed_fields(&client, fields).await }).await;
     trace_result("declare indexes", 0, &again);
     true
 }
 
 /// Declares the fields of the search indexes. Returns the fields that were declared before.
-async fn declare_indexes(client: &Client, fields: Vec<String>) -> Result<Vec<String>, String> {
+async fn replace_indexed_fields(client: &Client, fields: Vec<String>) -> Result<Vec<String>, String> {
     let options = CallOptions::deadline(OPERATOR_REQUEST_TIMEOUT);
     let request = v1::GetRealmRequest {
         name: REALM.into(),
@@ -363,7 +363,7 @@ async fn declare_indexes(client: &Client, fields: Vec<String>) -> Result<Vec<Str
 }
 
 /// The node restarts with different timings and limits, and with its old ones when the fault ends.
-pub(super) async fn reconfigure(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn restart_with_other_settings(run: &FaultContext, target: Target, duration: Duration) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -397,7 +397,7 @@ pub(super) async fn reconfigure(run: &FaultContext, target: Target, duration: Du
 
 /// Completes the operators' unfinished changes, and switches off nodes that are not members.
 pub(super) async fn finish_pending_changes(cluster: &std::sync::Arc<Cluster>) {
-    let until = Instant::now() + PENDING_CHANGES_TIMEOUT;
+    let until = Instant::now() + FINISH_PENDING_CHANGES_TIMEOUT;
     let cluster = cluster.clone();
     let operators_machine = cluster.operators_machine().clone();
     let work = operators_machine.spawn(async move {

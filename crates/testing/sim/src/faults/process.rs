@@ -56,7 +56,7 @@ pub(super) async fn stop(run: &FaultContext, target: Target, duration: Duration)
 }
 
 /// Kills the process repeatedly, each time shortly after its start.
-pub(super) async fn restart_storm(
+pub(super) async fn kill_after_each_start(
     run: &FaultContext,
     target: Target,
     every_ms: u64,

@@ -18,7 +18,7 @@ const FAILOVER_TIMEOUT: Duration = Duration::from_millis(700);
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node with a wiped disk stays isolated, so that it cannot learn that its ID is already
 /// in use. The node stops asking the others about its ID before this time is over.
-const ISOLATION_DURATION: Duration = Duration::from_secs(7);
+const WIPED_NODE_ISOLATION_DURATION: Duration = Duration::from_secs(7);
 /// How often a multi-step fault polls the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -127,7 +127,7 @@ pub(super) async fn wipe_disk_and_rejoin(run: &FaultContext, target: Target, tol
 
 /// A majority of the voters lose their disks. They must neither bootstrap a cluster nor join one.
 /// When the fault ends, they get their disks back.
-pub(super) async fn wipe_majority(run: &FaultContext, told: bool, duration: Duration) -> bool {
+pub(super) async fn wipe_disks_of_majority(run: &FaultContext, told: bool, duration: Duration) -> bool {
     let cluster = &run.cluster;
     let mut emptied = cluster.voters();
     emptied.truncate(emptied.len() / 2 + 1);
@@ -140,7 +140,7 @@ pub(super) async fn wipe_majority(run: &FaultContext, told: bool, duration: Dura
     }
     for (id, disk) in emptied.iter().zip(disks) {
         cluster.cut_power(*id);
-        cluster.insert_disk(*id, disk);
+        cluster.replace_disk(*id, disk);
         cluster.force_restart(*id);
     }
     !emptied.is_empty()
@@ -155,7 +155,7 @@ async fn restart_on_empty_disks(run: &FaultContext, ids: &[NodeId], told: bool) 
         run.cluster.restart(*id);
     }
     if !told {
-        network::partition(run, ids, false, ISOLATION_DURATION).await;
+        network::partition(run, ids, false, WIPED_NODE_ISOLATION_DURATION).await;
     }
 }
 

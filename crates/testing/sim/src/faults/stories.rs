@@ -17,7 +17,7 @@ use crate::{run_end, trace};
 
 /// How long a minority of the voters is down before a node's state is damaged. The time is short,
 /// so that the log still has the entries that those voters miss.
-const DOWNTIME_BEFORE_DAMAGE: Duration = Duration::from_millis(150);
+const MINORITY_DOWNTIME_BEFORE_CORRUPTION: Duration = Duration::from_millis(150);
 /// How long the voters may take to detect and stop a node with corrupted data, once all voters are
 /// running.
 const DAMAGE_DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,7 +39,7 @@ pub(super) async fn corrupt_state(
     let Some(damaged) = run.resolve_target(target) else {
         return false;
     };
-    if !cluster.try_mark_lost(damaged) {
+    if !cluster.try_mark_data_lost(damaged) {
         return false;
     }
     let (voters, leader) = (cluster.voters(), cluster.leader());
@@ -49,7 +49,7 @@ pub(super) async fn corrupt_state(
         cluster.block_restart(*id);
         cluster.kill(*id);
     }
-    sleep(DOWNTIME_BEFORE_DAMAGE).await;
+    sleep(MINORITY_DOWNTIME_BEFORE_CORRUPTION).await;
     cluster.block_restart(damaged);
     cluster.kill(damaged);
     trace::event("wrong_state", &format!("node={damaged} absent={absent:?}"));
@@ -108,7 +108,7 @@ pub(super) async fn pause_snapshot_transfer(run: &FaultContext, duration: Durati
             .copied()
     };
     let cluster = &run.cluster;
-    let receiver = cluster.add_machine_for_joining();
+    let receiver = cluster.add_machine_for_new_node();
     let pause = async {
         let to = cluster.machine_id(receiver);
         let sender =

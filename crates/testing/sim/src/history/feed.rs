@@ -38,7 +38,7 @@ pub enum FeedStart {
 
 impl FeedStart {
     /// The position of the message before this one.
-    pub fn previous(self) -> Option<usize> {
+    pub fn previous_message_index(self) -> Option<usize> {
         match self {
             FeedStart::After(previous) => Some(previous),
             FeedStart::Now | FeedStart::Snapshot => None,

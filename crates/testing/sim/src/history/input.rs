@@ -191,7 +191,7 @@ impl Input {
     }
 
     /// Whether the call adds a temporary restriction, whose expiry later changes the account again.
-    pub fn restricts_temporarily(&self) -> bool {
+    pub fn adds_temporary_restriction(&self) -> bool {
         matches!(
             self,
             Input::Lifecycle {

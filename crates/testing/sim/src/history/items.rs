@@ -11,14 +11,14 @@ pub const ITEM_ACCOUNT_PREFIX: &str = "items-";
 
 /// The lowest balance that a transfer of credit may leave in the sending account. Both accounts
 /// start at `0`.
-pub const CREDIT_MIN: i64 = -100;
+pub const CREDIT_BALANCE_MIN: i64 = -100;
 
 /// Selects one of the two accounts that item clients work on together: 0 for the survivor of
 /// merges, 1 for the other.
 pub type AccountIndex = usize;
 
 /// The [`AccountIndex`] of items that belong to the realm, not to an account.
-pub const REALM_ITEMS_INDEX: AccountIndex = 2;
+pub const REALM_PSEUDO_ACCOUNT: AccountIndex = 2;
 
 /// The collections, in the order of their names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -133,11 +133,11 @@ pub enum ItemCall {
 impl ItemCall {
     /// The items that the call may take (read and delete). A TakeItem by unique key has one
     /// candidate in each account.
-    pub fn takeable_items(&self) -> Vec<ItemAddress> {
+    pub fn items_it_may_take(&self) -> Vec<ItemAddress> {
         match self {
             ItemCall::Take(place) => vec![*place],
             ItemCall::ByKey(call) => call
-                .takeable_items()
+                .items_it_may_take()
                 .into_iter()
                 .flat_map(|place| [place, place.in_other_account()])
                 .collect(),
@@ -149,7 +149,7 @@ impl ItemCall {
     /// account was purged after the first attempt.
     pub fn is_take_retry_after_purge(&self, answer: &ItemAnswer) -> bool {
         matches!(answer, ItemAnswer::Refused(reason) if reason == "REQUEST_ID_EXPIRED")
-            && !self.takeable_items().is_empty()
+            && !self.items_it_may_take().is_empty()
     }
 }
 

@@ -108,12 +108,12 @@ pub struct AccountView {
 
 /// Whether a request that writes the display name `fingerprint` also restricts the account. An
 /// update that writes any other display name lifts the restriction.
-pub fn is_restricting_fingerprint(fingerprint: &str) -> bool {
-    fingerprint.ends_with(RESTRICTING_SUFFIX)
+pub fn fingerprint_implies_restriction(fingerprint: &str) -> bool {
+    fingerprint.ends_with(RESTRICTION_FINGERPRINT_SUFFIX)
 }
 
 /// The suffix of the display names that are written by requests that also restrict the account.
-pub const RESTRICTING_SUFFIX: &str = "-r";
+pub const RESTRICTION_FINGERPRINT_SUFFIX: &str = "-r";
 
 /// The state of an account.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

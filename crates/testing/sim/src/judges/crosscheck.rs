@@ -129,7 +129,7 @@ fn random_history(seed: u64) -> Vec<TimedCall<Op>> {
 }
 
 /// Whether `WGLChecker` accepts the history.
-fn reference_accepts(calls: &[TimedCall<Op>]) -> bool {
+fn reference_checker_accepts(calls: &[TimedCall<Op>]) -> bool {
     let unknown: Vec<usize> = (0..calls.len())
         .filter(|at| calls[*at].returned.is_none())
         .collect();
@@ -165,14 +165,14 @@ proptest! {
         let calls = random_history(seed);
         let ours = search(&Register, &calls, 1_000_000);
         prop_assert!(ours != SearchResult::Undecided);
-        prop_assert_eq!(ours == SearchResult::Linearizable, reference_accepts(&calls), "{:#?}", calls);
+        prop_assert_eq!(ours == SearchResult::Linearizable, reference_checker_accepts(&calls), "{:#?}", calls);
     }
 }
 
 #[test]
 fn both_kinds_of_history_occur() {
     let right = (0..1_000)
-        .filter(|seed| reference_accepts(&random_history(*seed)))
+        .filter(|seed| reference_checker_accepts(&random_history(*seed)))
         .count();
     assert!((200..=900).contains(&right), "{right} of 1000 are linearizable");
 }

@@ -60,7 +60,7 @@ fn check_no_rollback(
     // the call's ID.
     let mut known: Vec<(u64, u64, u64)> = Vec::new();
     for observed in &track.observations {
-        known.push((observed.returned(), observed.seen.min_revision(), observed.by.id));
+        known.push((observed.return_time(), observed.seen.min_revision(), observed.by.id));
     }
     for request in track.requests.iter().map(|at| &evidence.requests[*at]) {
         if let RequestOutcome::Done { revision, .. } = request.fate {
@@ -119,7 +119,7 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
                 by,
             );
         };
-        let known = highest_revision(track);
+        let known = highest_proven_revision(track);
         let Some(row) = rows.get(account) else {
             if known.0 > 0 {
                 violation(
@@ -154,7 +154,7 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
             .filter(|request| request.may_have_effect());
         // A temporary restriction makes two revisions: one when it is added, and one when it
         // expires.
-        let changes = possible.map(|request| 1 + u64::from(request.input.restricts_temporarily()));
+        let changes = possible.map(|request| 1 + u64::from(request.input.adds_temporary_restriction()));
         let most = changes.sum::<u64>() + u64::from(purged);
         if row.revision > most {
             violation(
@@ -179,10 +179,10 @@ fn check_final_rows(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdi
 }
 
 /// The highest revision that the account has certainly reached, and a call that shows it.
-fn highest_revision(track: &AccountHistory<'_>) -> (u64, u64) {
+fn highest_proven_revision(track: &AccountHistory<'_>) -> (u64, u64) {
     let mut highest = (0, 0);
     let mut revision = 1;
-    while let Some((_, by)) = track.revision_reached_at(revision) {
+    while let Some((_, by)) = track.earliest_proof_of_revision(revision) {
         highest = (revision, by);
         revision += 1;
     }

@@ -58,7 +58,7 @@ pub(crate) struct Observation<'h> {
 }
 
 impl Observation<'_> {
-    pub(crate) fn returned(&self) -> u64 {
+    pub(crate) fn return_time(&self) -> u64 {
         self.by.returned.unwrap_or(NEVER)
     }
 
@@ -96,12 +96,12 @@ pub(crate) struct AccountHistory<'h> {
 impl AccountHistory<'_> {
     /// The earliest time at which the account was certainly at this revision or a later one, and
     /// the call that proves it.
-    pub(crate) fn revision_reached_at(&self, revision: u64) -> Option<(u64, u64)> {
+    pub(crate) fn earliest_proof_of_revision(&self, revision: u64) -> Option<(u64, u64)> {
         self.since.range(revision..).map(|(_, proof)| *proof).min()
     }
 
     /// The latest time at which the account was certainly at this revision or an earlier one.
-    pub(crate) fn revision_not_exceeded_until(&self, revision: u64) -> u64 {
+    pub(crate) fn latest_time_at_or_below_revision(&self, revision: u64) -> u64 {
         self.until
             .range(..=revision)
             .map(|(_, until)| *until)
@@ -167,7 +167,7 @@ impl<'h> Evidence<'h> {
             track.purged_since = NEVER;
             collect_account_views(track);
             match_revisions_to_requests(track, &requests);
-            derive_time_bounds(track, &requests);
+            derive_revision_time_bounds(track, &requests);
         }
         Evidence {
             history,
@@ -220,10 +220,10 @@ pub(crate) fn observations(operation: &Operation) -> Vec<Observation<'_>> {
         return Vec::new();
     };
     let freshness = operation.input.consistency().map_or(Freshness::Old, freshness_of);
-    observations_in(operation, output, freshness)
+    observations_in_output(operation, output, freshness)
 }
 
-fn observations_in<'h>(
+fn observations_in_output<'h>(
     operation: &'h Operation,
     output: &'h Output,
     freshness: Freshness,
@@ -265,7 +265,7 @@ fn collect_account_views(track: &mut AccountHistory<'_>) {
             ObservedState::View(view) => {
                 // The answer to a retry may contain a tombstone.
                 if view.state == State::Deleted {
-                    track.purged_since = track.purged_since.min(observed.returned());
+                    track.purged_since = track.purged_since.min(observed.return_time());
                 }
                 let known = track.views.entry(view.revision).or_insert((view, observed.by.id));
                 if known.0 != view {
@@ -278,7 +278,7 @@ fn collect_account_views(track: &mut AccountHistory<'_>) {
                         .push((message, vec![known.1, observed.by.id]));
                 }
             }
-            ObservedState::Purged => track.purged_since = track.purged_since.min(observed.returned()),
+            ObservedState::Purged => track.purged_since = track.purged_since.min(observed.return_time()),
             ObservedState::NotFound | ObservedState::Gone => {}
         }
     }
@@ -328,7 +328,7 @@ fn match_revisions_to_requests(track: &mut AccountHistory<'_>, requests: &[Reque
             }
             // The service may have created this revision by itself (a purge or an expiry), so do
             // not attribute it to a request with an unknown outcome.
-            (None, Some(before)) if may_be_automatic_revision(before, now.as_ref()) => {}
+            (None, Some(before)) if may_have_changed_without_request(before, now.as_ref()) => {}
             (None, Some(before)) => {
                 // Find the unanswered requests that would turn the previous state into the observed
                 // one.
@@ -356,16 +356,16 @@ fn match_revisions_to_requests(track: &mut AccountHistory<'_>, requests: &[Reque
 
 /// Whether the service may have created the next revision by itself, because a restriction ended or
 /// a purge was due. `now` is the account's state at that revision, if a response shows it.
-fn may_be_automatic_revision(before: &Account, now: Option<&Account>) -> bool {
-    let ended = model::after_restriction_end(before);
+fn may_have_changed_without_request(before: &Account, now: Option<&Account>) -> bool {
+    let ended = model::state_after_restriction_end(before);
     let may_be_restriction_end = ended.is_some_and(|ended| now.is_none_or(|now| ended == *now));
     // Only an observed revision can be a purge. An unobserved revision is always followed by later
     // ones here, and a purge creates an account's last revision.
-    let may_be_purge = now.is_some_and(|now| model::after_purge(before).as_ref() == Some(now));
+    let may_be_purge = now.is_some_and(|now| model::state_after_purge(before).as_ref() == Some(now));
     may_be_restriction_end || may_be_purge
 }
 
-fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
+fn derive_revision_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) {
     let mut since = |revision: u64, time: u64, by: u64| {
         if revision > 0 && time < NEVER {
             let known = track.since.entry(revision).or_insert((time, by));
@@ -377,7 +377,7 @@ fn derive_time_bounds(track: &mut AccountHistory<'_>, requests: &[Request<'_>]) 
         *known = time.max(*known);
     };
     for observed in &track.observations {
-        since(observed.seen.min_revision(), observed.returned(), observed.by.id);
+        since(observed.seen.min_revision(), observed.return_time(), observed.by.id);
         match observed.seen {
             ObservedState::View(view) if observed.is_linearizable() => {
                 until(view.revision, observed.by.invoked)

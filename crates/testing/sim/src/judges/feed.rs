@@ -41,11 +41,11 @@ pub fn check_change_feed(history: &History, ends: &[EndState]) -> Verdict {
     let continued: BTreeSet<usize> = history
         .feed
         .iter()
-        .filter_map(|message| message.start.previous())
+        .filter_map(|message| message.start.previous_message_index())
         .collect();
     for last in (0..history.feed.len()).filter(|at| !continued.contains(at)) {
         verdict.checked += 1;
-        let path = messages_leading_to(&history.feed, last);
+        let path = message_chain_ending_at(&history.feed, last);
         if let Err((wrong, call)) = replay_messages(&path, &log) {
             let message = format!("consumer {}, up to message {last}: {wrong}", path[0].consumer);
             verdict.report_violation(JUDGE, message, call);
@@ -66,7 +66,7 @@ fn check_versions_never_regress(feed: &[FeedMessage], verdict: &mut Verdict) {
                 .or_default();
             let wrong = if image.revision < change.revision.max(*newest) {
                 "is too old"
-            } else if !is_erased_if_purged(change) {
+            } else if !respects_erasure(change) {
                 "shows data of a purged account"
             } else {
                 *newest = image.revision;
@@ -82,7 +82,7 @@ fn check_versions_never_regress(feed: &[FeedMessage], verdict: &mut Verdict) {
 }
 
 /// Returns `false` if the change still contains personal data although its account was purged.
-fn is_erased_if_purged(change: &FeedChange) -> bool {
+fn respects_erasure(change: &FeedChange) -> bool {
     let AccountView {
         state,
         fingerprint,
@@ -122,22 +122,22 @@ impl<'h> ChangeLog<'h> {
     }
 
     /// The first call of the request that made a change. `None` for purges and imports.
-    fn first_call(&self, position: usize) -> Option<&'h Operation> {
+    fn first_call_behind_change(&self, position: usize) -> Option<&'h Operation> {
         let request_id = self.end.changes.get(position)?.request_id.as_deref()?;
         self.calls.get(request_id).copied()
     }
 
     /// The first change that was certainly made after this time, in simulated nanoseconds.
     fn first_change_after(&self, time: u64) -> usize {
-        let is_later = |position: &usize| self.first_call(*position).is_some_and(|call| call.invoked > time);
+        let is_later = |position: &usize| self.first_call_behind_change(*position).is_some_and(|call| call.invoked > time);
         let count = self.end.changes.len();
         (0..count).find(is_later).unwrap_or(count)
     }
 }
 
 /// The message at index `last` and all messages that it continues from, oldest first.
-fn messages_leading_to(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
-    let previous = |at: &usize| feed[*at].start.previous();
+fn message_chain_ending_at(feed: &[FeedMessage], last: usize) -> Vec<&FeedMessage> {
+    let previous = |at: &usize| feed[*at].start.previous_message_index();
     let mut path: Vec<&FeedMessage> = std::iter::successors(Some(last), previous)
         .map(|at| &feed[at])
         .collect();
@@ -160,8 +160,8 @@ fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<
     for message in path.iter().copied() {
         for change in &message.changes {
             let known = copy.insert(change.image.account.as_str(), change);
-            check_next_revision(change, known, from_snapshot)?;
-            if let Some(position) = checked_log_position(newest, change, log)? {
+            check_no_revision_skipped(change, known, from_snapshot)?;
+            if let Some(position) = locate_change_and_check_order(newest, change, log)? {
                 newest = Some(position);
                 delivered = delivered.min(position);
             }
@@ -176,21 +176,21 @@ fn replay_messages<'h>(path: &[&'h FeedMessage], log: &ChangeLog<'h>) -> Result<
             if known.is_none_or(|known| known.revision < next.revision) {
                 let wrong =
                     format!("{next:?} is missing, but everything before {complete_ms} ms was delivered");
-                return Err((wrong, log.first_call(delivered).map(|call| call.id)));
+                return Err((wrong, log.first_call_behind_change(delivered).map(|call| call.id)));
             }
             delivered += 1;
         }
     }
     let has_everything = delivered == log.end.changes.len() && (from_snapshot || newest.is_some());
     if has_everything {
-        check_consumer_final_copy(&copy, from_snapshot, log.end)?;
+        check_consumer_matches_end_state(&copy, from_snapshot, log.end)?;
     }
     Ok(())
 }
 
 /// Checks that the feed delivers an account's revisions without a gap. The first revision must come
 /// from the feed's initial snapshot or from the account's creation.
-fn check_next_revision(
+fn check_no_revision_skipped(
     change: &FeedChange,
     known: Option<&FeedChange>,
     from_snapshot: bool,
@@ -210,7 +210,7 @@ fn check_next_revision(
 
 /// Returns a change's position in the change log, and checks that it comes after `newest`. Returns
 /// `None` for an account from the initial snapshot, and for a change that the log no longer keeps.
-fn checked_log_position(
+fn locate_change_and_check_order(
     newest: Option<usize>,
     change: &FeedChange,
     log: &ChangeLog<'_>,
@@ -234,13 +234,13 @@ fn checked_log_position(
     Err((
         wrong,
         position
-            .and_then(|position| log.first_call(position))
+            .and_then(|position| log.first_call_behind_change(position))
             .map(|call| call.id),
     ))
 }
 
 /// Checks that the copy of a consumer that has received every change equals the final accounts.
-fn check_consumer_final_copy(
+fn check_consumer_matches_end_state(
     copy: &BTreeMap<&str, &FeedChange>,
     from_snapshot: bool,
     end: &EndState,

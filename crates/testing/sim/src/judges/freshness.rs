@@ -6,8 +6,8 @@
 //! however stale, shows a state that has existed.
 //!
 //! *Algorithm.* The answers show since when an account had certainly left a revision
-//! (`AccountHistory::revision_reached_at`). A read is too old if it shows a revision that the
-//! account had left longer ago than the bound allows.
+//! (`AccountHistory::earliest_proof_of_revision`). A read is too old if it shows a revision that
+//! the account had left longer ago than the bound allows.
 //!
 //! *What it cannot detect.* Staleness that no other answer proves. Without a token, a session may
 //! go back in time by reading from another node. Stale reads allow that, so it is not a violation.
@@ -49,7 +49,7 @@ pub fn check_freshness(history: &History) -> Verdict {
             }
         }
     }
-    check_token_positions(history, &mut verdict);
+    check_answers_not_behind_tokens(history, &mut verdict);
     verdict
 }
 
@@ -65,7 +65,7 @@ fn check_not_from_future(
     };
     verdict.checked += 1;
     if let Some(maker) = track.makers.get(&view.revision).map(|at| &evidence.requests[*at])
-        && maker.invoked > observed.returned()
+        && maker.invoked > observed.return_time()
     {
         let message = format!(
             "account {} was seen at revision {} before the request that created this revision was sent",
@@ -84,13 +84,13 @@ fn check_staleness(
 ) {
     verdict.checked += 1;
     let replaced = match observed.seen {
-        ObservedState::View(view) => track.revision_reached_at(view.revision + 1),
-        ObservedState::NotFound => track.revision_reached_at(1),
+        ObservedState::View(view) => track.earliest_proof_of_revision(view.revision + 1),
+        ObservedState::NotFound => track.earliest_proof_of_revision(1),
         // A response that shows the account as purged is never too stale, because a purge is final.
         // `Gone` may mean purged.
         ObservedState::Purged => None,
         ObservedState::Gone if track.purged_since < NEVER => None,
-        ObservedState::Gone => track.revision_reached_at(1),
+        ObservedState::Gone => track.earliest_proof_of_revision(1),
     };
     let purged = matches!(observed.seen, ObservedState::View(_)) && track.purged_since < oldest;
     let since = replaced.filter(|(since, _)| *since < oldest);
@@ -159,7 +159,7 @@ fn check_read_covers_token(
 }
 
 /// The log position in an answer must not be below the one in the request's consistency token.
-fn check_token_positions(history: &History, verdict: &mut Verdict) {
+fn check_answers_not_behind_tokens(history: &History, verdict: &mut Verdict) {
     for operation in &history.operations {
         let (
             Some(Consistency::AtLeast { position: asked, .. }),

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use super::search::{Model, SearchResult, TimedCall, search};
 use crate::history::{
-    AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent,
+    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent,
     ItemView, Precondition,
 };
 
@@ -46,7 +46,7 @@ pub fn check_item_calls(events: &[ItemEvent], clock_error_ms: u64) -> Verdict {
     for ((realm, pair), own) in pairs {
         match search(
             &&ItemsModel,
-            &calls_and_expiries(&own, events, clock_error_ms),
+            &linearizability_search_input(&own, events, clock_error_ms),
             SEARCH_STEPS_MAX,
         ) {
             SearchResult::Linearizable => verdict.checked += 1,
@@ -98,7 +98,7 @@ fn expiry_matches_ttl(event: &ItemEvent, error_ms: u64) -> bool {
 
 /// The input of the linearizability search for one pair of accounts: its calls, and the expiries of
 /// its items.
-fn calls_and_expiries<'e>(
+fn linearizability_search_input<'e>(
     own: &[(u64, &'e ItemEvent)],
     all: &[ItemEvent],
     error_ms: u64,
@@ -129,7 +129,7 @@ fn calls_and_expiries<'e>(
             (_, ItemAnswer::Items(items)) => expiries.extend(items.iter().filter_map(|one| one.1.expire_ms)),
             (call, answer) if call.is_take_retry_after_purge(answer) => {
                 let lost = |place| timed(*id, event.invoked, None, ModelStep::LostTake(place));
-                calls.extend(call.takeable_items().into_iter().map(lost));
+                calls.extend(call.items_it_may_take().into_iter().map(lost));
             }
             _ => {}
         }
@@ -266,7 +266,7 @@ impl AccountPairState {
                     .or_else(|| puts.find_map(|(place, _)| taken(*place)))
             }
             ItemCall::ByKey(call) => self
-                .resolve_key_owner(call)
+                .readdress_call_to_key_owner(call)
                 .map_or(Some("ITEM_NOT_FOUND"), |call| self.expected_refusal(&call, guess)),
             ItemCall::Redeem(place, value, put) => self.closed[put.0.0].or(match self.items.get(place) {
                 None => Some("ITEM_NOT_FOUND"),
@@ -277,7 +277,7 @@ impl AccountPairState {
             }),
             ItemCall::Transfer(from, amount, _) => {
                 let lacks =
-                    self.counter(ItemAddress(*from, Collection::Credit, 0)) < Some(CREDIT_MIN + amount);
+                    self.counter_value(ItemAddress(*from, Collection::Credit, 0)) < Some(CREDIT_BALANCE_MIN + amount);
                 self.closed[*from]
                     .or(self.closed[1 - from])
                     .or(lacks.then_some("COUNTER_OUT_OF_BOUNDS"))
@@ -287,7 +287,7 @@ impl AccountPairState {
             }
             ItemCall::Increment(place, ..) => self.closed[place.0]
                 .or(taken(*place))
-                .or(self.counter(*place).is_none().then_some("ITEM_NOT_A_COUNTER")),
+                .or(self.counter_value(*place).is_none().then_some("ITEM_NOT_A_COUNTER")),
             ItemCall::Clear(side, _) | ItemCall::Hold(side, _) | ItemCall::Purge(side) => self.closed[*side],
             ItemCall::Merge => self.closed[0].or(self.closed[1]),
             ItemCall::Undo => (self.closed != [None, Some(MERGED_REASON), None] || self.is_merge_final)
@@ -297,7 +297,7 @@ impl AccountPairState {
 
     /// Converts a call that addresses an item by its unique key into a call on the account that
     /// owns the key.
-    fn resolve_key_owner(&self, call: &ItemCall) -> Option<ItemCall> {
+    fn readdress_call_to_key_owner(&self, call: &ItemCall) -> Option<ItemCall> {
         let mut call = call.clone();
         let (ItemCall::Take(place) | ItemCall::Update(place, ..) | ItemCall::Increment(place, ..)) =
             &mut call
@@ -316,7 +316,7 @@ impl AccountPairState {
         ttl_ms: Option<u64>,
         new: &ItemView,
     ) -> Option<()> {
-        some_if(new.value.parse() == Ok(self.counter(place)? + delta))?;
+        some_if(new.value.parse() == Ok(self.counter_value(place)? + delta))?;
         self.advance_etag(place.0, new.etag?)?;
         some_if(match self.insert(place, new.clone()) {
             Some(old) => old.expire_ms == new.expire_ms,
@@ -335,7 +335,7 @@ impl AccountPairState {
         self.items.insert(place, item)
     }
 
-    fn counter(&self, place: ItemAddress) -> Option<i64> {
+    fn counter_value(&self, place: ItemAddress) -> Option<i64> {
         self.items
             .get(&place)
             .map_or(Some(0), |item| item.value.parse().ok())
@@ -369,7 +369,7 @@ impl AccountPairState {
                 let value = value.clone().unwrap_or_else(|| old.value.clone());
                 self.write_items(&[(*place, Some(value))], Some(*etag), *expire_ms);
             }
-            (ItemCall::ByKey(call), _) => self.apply(&self.resolve_key_owner(call)?, answer)?,
+            (ItemCall::ByKey(call), _) => self.apply(&self.readdress_call_to_key_owner(call)?, answer)?,
             (ItemCall::Transfer(_, amount, values), ItemAnswer::Items(found)) => {
                 let [(from, sent), (to, received)] = &found[..] else {
                     return None;

@@ -78,9 +78,9 @@ fn record_result(verdict: &mut Verdict, what: &str, answer: SearchResult) {
 /// Gives calls with equal descriptions the same number, which tells the search that they are
 /// interchangeable.
 #[derive(Default)]
-struct EquivalenceClasses(HashMap<String, u32>);
+struct CallEquivalenceClasses(HashMap<String, u32>);
 
-impl EquivalenceClasses {
+impl CallEquivalenceClasses {
     fn class_of(&mut self, description: String) -> u32 {
         let next = self.0.len() as u32;
         *self.0.entry(description).or_insert(next)
@@ -101,7 +101,7 @@ fn timed_call_for_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
     TimedCall {
         id: observed.by.id,
         invoked: observed.by.invoked,
-        returned: Some(observed.returned()),
+        returned: Some(observed.return_time()),
         class: None,
         call,
     }
@@ -121,7 +121,7 @@ fn timed_call_for_purge<C>(
     let certain = track.purged_since < NEVER;
     Some(TimedCall {
         id: first.calls[0].id,
-        invoked: first.invoked.max(track.revision_not_exceeded_until(NEVER)),
+        invoked: first.invoked.max(track.latest_time_at_or_below_revision(NEVER)),
         returned: certain.then_some(track.purged_since),
         class: None,
         call: call(certain),

@@ -39,7 +39,7 @@ pub fn check_logins(events: &[LoginEvent]) -> Verdict {
             }
             LoginFact::CodeRedeemed { code, purpose, .. } => {
                 check_secret_reuse(event, 1, uses.entry(code).or_default())
-                    .or_else(|| find_code_invalidation(event, code, purpose, of(&event.account)))
+                    .or_else(|| find_event_that_invalidated_code(event, code, purpose, of(&event.account)))
             }
             &LoginFact::Completed {
                 succeeded,
@@ -87,7 +87,7 @@ fn check_secret_reuse<'e>(
 }
 
 /// Finds an event that has invalidated a code between its creation and its redemption.
-fn find_code_invalidation<'e>(
+fn find_event_that_invalidated_code<'e>(
     redeemed: &LoginEvent,
     code: &str,
     purpose: &str,

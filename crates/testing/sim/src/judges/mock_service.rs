@@ -135,7 +135,7 @@ impl MockService {
 
     fn end_restrictions(&mut self, at: u64, now_ms: u64) {
         for (account, row) in self.current_rows().accounts {
-            let Some(after) = model::after_restriction_end(&row.account) else {
+            let Some(after) = model::state_after_restriction_end(&row.account) else {
                 continue;
             };
             let mut rows = self.current_rows();
@@ -281,7 +281,7 @@ impl MockService {
     }
 
     /// Draws the version of the rows that a read returns. Version 0 is the empty initial state.
-    fn pick_version_to_read(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
+    fn pick_state_version_to_read(&self, consistency: Consistency, at: u64, random: &mut Random) -> usize {
         let least = match consistency {
             Consistency::Linearizable if self.has_bug(Bug::StaleRead) => 0,
             Consistency::Linearizable => self.versions.len(),
@@ -298,7 +298,7 @@ impl MockService {
 
     fn read(&self, operation: &Operation, at: u64, random: &mut Random) -> Outcome {
         let consistency = operation.input.consistency().expect("a read");
-        let version = self.pick_version_to_read(consistency, at, random);
+        let version = self.pick_state_version_to_read(consistency, at, random);
         let empty = ServiceRows::default();
         let rows = version.checked_sub(1).map_or(&empty, |at| &self.versions[at].1);
         // With the bug `TornAnswer`, every second account in the response is read from an older

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use super::evidence::{ObservedState, RequestOutcome};
 use crate::history::{
-    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, is_restricting_fingerprint,
+    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, fingerprint_implies_restriction,
 };
 
 /// The state of an account in the model.
@@ -128,7 +128,7 @@ impl Present {
     pub(crate) fn state(&self) -> State {
         match (
             self.pending,
-            self.restricted || is_restricting_fingerprint(&self.fingerprint),
+            self.restricted || fingerprint_implies_restriction(&self.fingerprint),
         ) {
             (true, _) => State::PendingDeletion,
             (false, true) => State::Suspended,
@@ -136,7 +136,7 @@ impl Present {
         }
     }
 
-    fn next_revision(&self) -> Self {
+    fn with_next_revision(&self) -> Self {
         Present {
             revision: self.revision + 1,
             ..self.clone()
@@ -208,7 +208,7 @@ fn evaluate_change(present: &Present, input: &Input) -> Evaluation {
     if input.if_etag().is_some_and(|etag| etag != present.revision) {
         return Evaluation::No(Refusal::Etag);
     }
-    let mut next = present.next_revision();
+    let mut next = present.with_next_revision();
     match input {
         // The request replaces all restrictions.
         Input::Update { fingerprint, .. } => {
@@ -259,7 +259,7 @@ fn evaluate_change(present: &Present, input: &Input) -> Evaluation {
 
 /// The result of a call of LifecycleService on an existing account.
 fn evaluate_lifecycle(present: &Present, change: LifecycleChange, if_etag: Option<u64>) -> Evaluation {
-    let mut next = present.next_revision();
+    let mut next = present.with_next_revision();
     match change {
         LifecycleChange::Restrict | LifecycleChange::Unrestrict if present.pending && if_etag.is_none() => {
             return Evaluation::No(Refusal::Forbidden);
@@ -376,7 +376,7 @@ pub(crate) fn may_refuse(state: &Account, input: &Input, verdict: &Evaluation, r
 
 /// The state after the automatic purge, or `None` if that purge cannot happen. An account that a
 /// request has already purged stays purged.
-pub(crate) fn after_purge(state: &Account) -> Option<Account> {
+pub(crate) fn state_after_purge(state: &Account) -> Option<Account> {
     match state {
         Account::Present(present) if present.pending && !present.held => Some(Account::Purged),
         Account::Purged => Some(Account::Purged),
@@ -385,11 +385,11 @@ pub(crate) fn after_purge(state: &Account) -> Option<Account> {
 }
 
 /// The state after the account's restriction has expired, or `None` if it has no restriction.
-pub(crate) fn after_restriction_end(state: &Account) -> Option<Account> {
+pub(crate) fn state_after_restriction_end(state: &Account) -> Option<Account> {
     match state {
         Account::Present(present) if present.restricted => Some(Account::Present(Present {
             restricted: false,
-            ..present.next_revision()
+            ..present.with_next_revision()
         })),
         _ => None,
     }

@@ -298,7 +298,7 @@ impl<'h> ReplayState<'_, 'h> {
                 let request = &self.evidence.requests[*at];
                 request.input.may_lead_to_purge()
                     && request.may_have_effect()
-                    && request.invoked < observed.returned()
+                    && request.invoked < observed.return_time()
             };
             let requests = self.evidence.tracks.get(account).map(|track| &track.requests);
             if pending || requests.is_some_and(|requests| requests.iter().any(deletes)) {
@@ -493,7 +493,7 @@ mod tests {
             let changed = evidence.tracks.iter().find_map(|(account, track)| {
                 let first = track.views.get(&1).map(|(view, _)| (*view).clone())?;
                 let last = track.observations.iter().rev().find(|observed| observed.is_linearizable())?;
-                let (since, by) = track.revision_reached_at(2)?;
+                let (since, by) = track.earliest_proof_of_revision(2)?;
                 let proof = run.history.operations.iter().find(|operation| operation.id == by)?;
                 // The answer to a retry may show later changes, which the judge does not use.
                 let is_own = |output: &Output| match output {

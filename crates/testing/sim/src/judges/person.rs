@@ -4,8 +4,8 @@
 //! their requests, and retries each until it has an answer. So only a purge at the end of the grace
 //! period happens without the model being told.
 //!
-//! Long-life runs (runs with restores) use [`Person::check_and_update`]. The privacy workload uses
-//! [`Person::check_erasure`].
+//! Long-life runs (runs with restores) use [`Person::check_reads_and_update_model`]. The privacy
+//! workload uses [`Person::check_erasure`].
 
 use std::collections::BTreeSet;
 
@@ -28,7 +28,7 @@ pub enum OwnedRecord {
 }
 
 impl OwnedRecord {
-    fn is_key(&self) -> bool {
+    fn is_purpose_key(&self) -> bool {
         matches!(self, OwnedRecord::Key(_))
     }
 }
@@ -166,7 +166,7 @@ impl Person {
                 let keys: Vec<_> = self
                     .owned_records(side)
                     .into_iter()
-                    .filter(OwnedRecord::is_key)
+                    .filter(OwnedRecord::is_purpose_key)
                     .collect();
                 self.remove_owned_records(|one| keys.contains(one));
                 self.destroyed_keys.extend(keys);
@@ -182,7 +182,7 @@ impl Person {
                 self.separations += u32::from(!is_merged);
                 self.accounts[SECOND_ACCOUNT].stage = ErasureStage::Active;
                 self.accounts[SECOND_ACCOUNT].is_held = self.accounts[FIRST_ACCOUNT].is_held;
-                self.mark_keys_uncertain();
+                self.mark_purpose_keys_maybe_destroyed();
             }
         }
     }
@@ -196,11 +196,11 @@ impl Person {
     /// Makes all purpose keys (encryption keys tied to a consent) optional in the model, if consent
     /// was withdrawn. While the accounts are merged, a withdrawal for one account may destroy the
     /// other's key too.
-    fn mark_keys_uncertain(&mut self) {
+    fn mark_purpose_keys_maybe_destroyed(&mut self) {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
-            self.doubted_keys.extend(all.filter(|one| one.is_key()).cloned());
-            self.remove_owned_records(OwnedRecord::is_key);
+            self.doubted_keys.extend(all.filter(|one| one.is_purpose_key()).cloned());
+            self.remove_owned_records(OwnedRecord::is_purpose_key);
         }
     }
 
@@ -236,7 +236,7 @@ impl Person {
         // When a restore re-applies a withdrawal of consent, it may destroy the second account's
         // key too, even if the accounts were merged only in another cluster.
         if then.is_merged || self.is_second_open {
-            self.mark_keys_uncertain();
+            self.mark_purpose_keys_maybe_destroyed();
         }
     }
 
@@ -245,7 +245,7 @@ impl Person {
     ///
     /// # Errors
     /// The first difference.
-    pub fn check_and_update(
+    pub fn check_reads_and_update_model(
         &mut self,
         read: &[Account; 2],
         is_merged: bool,
@@ -304,7 +304,7 @@ impl Person {
         let has_lost_key = self.accounts[side]
             .things
             .difference(&found)
-            .any(OwnedRecord::is_key);
+            .any(OwnedRecord::is_purpose_key);
         match (self.erasure_stage(side) == ErasureStage::Gone, is_gone) {
             (true, false) => Err("is back"),
             (false, true) => Err("is purged"),
@@ -351,7 +351,7 @@ impl Person {
             return Err(("nothing lost", format!("lacks {thing:?}")));
         }
         for thing in &found.things - &expected {
-            if !thing.is_key() {
+            if !thing.is_purpose_key() {
                 return Err((
                     "one history",
                     format!("has {thing:?}, which is not part of this history"),
@@ -392,7 +392,7 @@ mod tests {
         let mut read = person_after(&[]).accounts;
         read[FIRST_ACCOUNT].stage = stage;
         read[FIRST_ACCOUNT].things.extend(things.iter().cloned());
-        let judged = person.clone().check_and_update(&read, false, 10);
+        let judged = person.clone().check_reads_and_update_model(&read, false, 10);
         judged.err().map(|wrong| wrong.judge).unwrap_or_default()
     }
 
@@ -454,9 +454,9 @@ mod tests {
         let mut person = person_after(&[Effect::Merged(true), Effect::Merged(false)]);
         person.restore(&person_after(&[Effect::Merged(true)]));
         let read = person_after(&[]).accounts;
-        assert!(person.clone().check_and_update(&read, false, 10).is_ok());
+        assert!(person.clone().check_reads_and_update_model(&read, false, 10).is_ok());
         assert_eq!(
-            person.check_and_update(&read, true, 10).unwrap_err().judge,
+            person.check_reads_and_update_model(&read, true, 10).unwrap_err().judge,
             "nothing forgotten"
         );
     }

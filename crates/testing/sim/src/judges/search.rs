@@ -130,14 +130,14 @@ impl<M: Model> Search<'_, M> {
             // state.
             let reads = self.linearize_reads(&state);
             left = left.saturating_sub(1 + reads);
-            if self.all_answered_linearized() {
+            if self.are_all_answered_calls_linearized() {
                 return SearchResult::Linearizable;
             }
             if left == 0 {
                 return SearchResult::Undecided;
             }
             let candidates = match self.entered.insert((self.done.clone(), state.clone())) {
-                true => self.candidate_writes(&state),
+                true => self.writes_that_may_come_next(&state),
                 false => Vec::new(),
             };
             if candidates.is_empty() {
@@ -169,7 +169,7 @@ impl<M: Model> Search<'_, M> {
         }
     }
 
-    fn all_answered_linearized(&mut self) -> bool {
+    fn are_all_answered_calls_linearized(&mut self) -> bool {
         while self.known.get(self.first).is_some_and(|at| self.done.has(*at)) {
             self.first += 1;
         }
@@ -194,7 +194,7 @@ impl<M: Model> Search<'_, M> {
         let mut looked = 0;
         loop {
             let fitting: Vec<usize> = self
-                .eligible_calls()
+                .calls_that_may_come_next()
                 .into_iter()
                 .filter(|at| {
                     let call = &self.calls[*at].call;
@@ -213,8 +213,8 @@ impl<M: Model> Search<'_, M> {
 
     /// The remaining calls that returned and may come next, because no other remaining call
     /// returned before they began.
-    fn eligible_calls(&mut self) -> Vec<usize> {
-        self.all_answered_linearized();
+    fn calls_that_may_come_next(&mut self) -> Vec<usize> {
+        self.are_all_answered_calls_linearized();
         let mut open = Vec::new();
         let mut first_return = u64::MAX;
         for at in &self.known[self.first..] {
@@ -234,8 +234,8 @@ impl<M: Model> Search<'_, M> {
 
     /// The calls that may come next, except reads, each with the state after it. Calls that
     /// returned are listed before those with an unknown outcome.
-    fn candidate_writes(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
-        let mut open = self.eligible_calls();
+    fn writes_that_may_come_next(&mut self, state: &M::State) -> Vec<(usize, M::State)> {
+        let mut open = self.calls_that_may_come_next();
         let first_return = open
             .iter()
             .filter_map(|at| self.calls[*at].returned)
@@ -267,7 +267,7 @@ impl<M: Model> Search<'_, M> {
             return;
         }
         let stuck = self
-            .eligible_calls()
+            .calls_that_may_come_next()
             .into_iter()
             .map(|at| self.calls[at].id)
             .collect();

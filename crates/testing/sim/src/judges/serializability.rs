@@ -181,7 +181,7 @@ impl DependencyGraph {
         for (identifier, accounts) in evidence.accounts_by_identifier() {
             let mut ownerships: Vec<(&str, usize, Option<usize>)> = Vec::new();
             for account in accounts {
-                for (start, left) in self.ownerships(&evidence.tracks[account], identifier) {
+                for (start, left) in self.ownership_periods(&evidence.tracks[account], identifier) {
                     ownerships.push((account, start, left));
                 }
             }
@@ -230,7 +230,7 @@ impl DependencyGraph {
 
     /// The periods in which an account had an identifier. Each consists of the request that added
     /// the identifier, and the request that removed it, if any.
-    fn ownerships(&self, track: &AccountHistory<'_>, identifier: &str) -> Vec<(usize, Option<usize>)> {
+    fn ownership_periods(&self, track: &AccountHistory<'_>, identifier: &str) -> Vec<(usize, Option<usize>)> {
         let holds = |revision: u64| {
             let state = track.states.get(&revision)?;
             Some(state.identifiers.contains(identifier))

@@ -39,12 +39,12 @@ pub fn check_session_events(events: &[SessionEvent]) -> Verdict {
         for event in &own {
             let wrong = match &event.fact {
                 SessionFact::Device { device, fact } => {
-                    devices::check_event(event, (device, fact), &own, events)
+                    devices::check_device_event(event, (device, fact), &own, events)
                 }
                 SessionFact::Valid(ticket) | SessionFact::Created { session: ticket, .. } => {
-                    find_earlier_end(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
+                    find_earlier_ending_event(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
                 }
-                SessionFact::Invalid(ticket) => last_valid_observation(event, ticket, &own)
+                SessionFact::Invalid(ticket) => last_event_showing_validity(event, ticket, &own)
                     .map(|sight| ("nothing has ended this ticket", sight)),
                 SessionFact::Ended { .. } => continue,
             };
@@ -64,7 +64,7 @@ pub fn check_session_events(events: &[SessionEvent]) -> Verdict {
 ///
 /// The restore re-applies erasures, also those of earlier clusters. So it may end the sessions of
 /// each account whose sessions have ever ended.
-pub fn rewind_events(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
+pub fn rewind_events_for_restore(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
     let ends_all = |one: &&SessionEvent| {
         matches!(
             one.fact,
@@ -90,7 +90,7 @@ pub fn rewind_events(events: &mut Vec<SessionEvent>, then: u64, now: u64) {
 }
 
 /// The events that show the session or stamp as valid.
-fn valid_observations<'e>(
+fn events_showing_validity<'e>(
     ticket: &SessionOrStamp,
     all: &[&'e SessionEvent],
 ) -> impl Iterator<Item = &'e SessionEvent> {
@@ -102,7 +102,7 @@ fn valid_observations<'e>(
 
 /// Finds an event before `event` that has certainly ended `ticket` (a session or session stamp), or
 /// the one that `ticket` was created from.
-fn find_earlier_end<'e>(
+fn find_earlier_ending_event<'e>(
     event: &SessionEvent,
     ticket: &'e SessionOrStamp,
     all: &[&'e SessionEvent],
@@ -110,7 +110,7 @@ fn find_earlier_end<'e>(
     let mut line = vec![ticket];
     loop {
         let oldest = *line.last()?;
-        let since = valid_observations(oldest, all)
+        let since = events_showing_validity(oldest, all)
             .map(|sight| sight.returned)
             .min()?;
         let ends_it = |other: &&SessionEvent| match &other.fact {
@@ -139,12 +139,12 @@ fn find_earlier_end<'e>(
 
 /// The last event before `event` that shows the session or stamp as valid. `None` if another event
 /// may have ended it since.
-fn last_valid_observation<'e>(
+fn last_event_showing_validity<'e>(
     event: &SessionEvent,
     ticket: &SessionOrStamp,
     all: &[&'e SessionEvent],
 ) -> Option<&'e SessionEvent> {
-    let before = valid_observations(ticket, all).filter(|sight| sight.returned < event.invoked);
+    let before = events_showing_validity(ticket, all).filter(|sight| sight.returned < event.invoked);
     let last = before.max_by_key(|sight| sight.invoked)?;
     let may_end_it = |other: &&SessionEvent| match &other.fact {
         SessionFact::Ended { ends, .. } => match ends {
@@ -267,7 +267,7 @@ mod tests {
             (EndScope::All, MAY_BE_EITHER),
         ] {
             let mut events = events_after_login(&[ended("a", (7, 8), ends)]);
-            rewind_events(&mut events, 6, 10);
+            rewind_events_for_restore(&mut events, 6, 10);
             assert_eq!(may_find_and_may_miss(&events, &session("k")), expected);
         }
     }

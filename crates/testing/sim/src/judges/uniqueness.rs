@@ -63,7 +63,7 @@ pub fn check_uniqueness(history: &History, ends: &[EndState], rules: &Rules) -> 
     for end in ends {
         check_identifier_claims(end, &mut verdict);
         check_purge_times(end, &mut verdict);
-        check_owners_in_log(&evidence, end, &mut verdict);
+        check_single_owner_in_change_log(&evidence, end, &mut verdict);
     }
     verdict
 }
@@ -168,8 +168,8 @@ fn find_ownerships<'h>(
                 continue;
             }
             first = None;
-            let since = track.revision_reached_at(from);
-            let until = track.revision_not_exceeded_until(revision);
+            let since = track.earliest_proof_of_revision(from);
+            let until = track.latest_time_at_or_below_revision(revision);
             let taken = from == 1 || holds(from - 1, identifier) == Some(false);
             let left = holds(revision + 1, identifier) == Some(false);
             found.push(Ownership {
@@ -180,7 +180,7 @@ fn find_ownerships<'h>(
                     .map(|(since, by)| (since, until, by)),
                 taken_ms: time_of(from).filter(|_| taken),
                 left_ms: match left {
-                    _ if may_lack_quarantine(track, identifier, evidence) => None,
+                    _ if may_have_skipped_quarantine(track, identifier, evidence) => None,
                     true => time_of(revision + 1),
                     false => purged_ms(revision + 1),
                 },
@@ -193,7 +193,7 @@ fn find_ownerships<'h>(
 /// Whether the identifier may have skipped its quarantine (the period in which other accounts
 /// cannot take it). That happens if it was moved to another account, alone or in a merge, or was
 /// released early.
-fn may_lack_quarantine(track: &AccountHistory<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
+fn may_have_skipped_quarantine(track: &AccountHistory<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
     requests
         .filter(|request| request.may_have_effect())
@@ -335,7 +335,7 @@ fn check_identifier_claims(end: &EndState, verdict: &mut Verdict) {
 }
 
 /// Goes through the change log. When an account gets an identifier, no other account may have it.
-fn check_owners_in_log(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
+fn check_single_owner_in_change_log(evidence: &Evidence<'_>, end: &EndState, verdict: &mut Verdict) {
     let mut owners: BTreeMap<&str, &str> = BTreeMap::new();
     for change in &end.changes {
         let Some((account, track)) = evidence.tracks.get_key_value(change.account.as_str()) else {

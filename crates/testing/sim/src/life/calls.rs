@@ -7,7 +7,7 @@ use holdfast_client::{CallOptions, Client, ClientConfig, ClientError, Import, Im
 use holdfast_types::NodeId;
 use tokio::time::{Instant, sleep};
 
-use super::{JudgeResult, LifeContext, POLL_INTERVAL, wait_until_or_report};
+use super::{JudgeResult, LongLifeContext, POLL_INTERVAL, wait_until_or_report_violation};
 use crate::cluster::{admin_address, member_addresses};
 use crate::config::Life;
 use crate::judges::Violation;
@@ -22,7 +22,7 @@ use crate::workload::sessions::{self, devices};
 pub(super) const PROBE_ACCOUNT: &str = "witness";
 const COLLECTION: &str = "notes";
 /// The error reasons that count as a final response, so that the request is not retried.
-const FINAL_REFUSALS: [&str; 13] = [
+const NON_RETRYABLE_REASONS: [&str; 13] = [
     "ACCOUNT_NOT_FOUND",
     "ACCOUNT_PURGED",
     "CALLER_STOPPED",
@@ -75,7 +75,7 @@ pub(super) fn item_name(id: &str, key: &str) -> String {
     format!("{}/items/{key}", collection_name(id))
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn call_with_retries<'a, T>(
         &self,
         method: &str,
@@ -93,7 +93,7 @@ impl LifeContext<'_> {
         loop {
             let client = self.client.borrow().clone();
             match attempt(client, self.call_options()).await {
-                Err(error) if !FINAL_REFUSALS.contains(&error.reason.as_str()) => {
+                Err(error) if !NON_RETRYABLE_REASONS.contains(&error.reason.as_str()) => {
                     count("unknown");
                     if Instant::now() >= give_up {
                         return Err(Violation::new(
@@ -185,14 +185,14 @@ impl LifeContext<'_> {
 
     /// Waits until all current entries of the erasure ledger (the record of erasures) have reached
     /// `stage`, such as `recorded`.
-    pub(super) async fn await_erasures(
+    pub(super) async fn await_erasure_stage(
         &self,
         stage: &str,
         reached: fn(&v1::ErasureStatus) -> u64,
     ) -> JudgeResult {
         let last = self.erasure_status().await?.last_number;
         let is_reached = async || Ok(reached(&self.erasure_status().await?) >= last);
-        wait_until_or_report(
+        wait_until_or_report_violation(
             "nothing forgotten",
             &format!("erasure {last} is {stage}"),
             is_reached,
@@ -207,7 +207,7 @@ impl LifeContext<'_> {
 }
 
 /// Runs an import of one item to its end, and returns the item's result.
-pub(super) async fn import_result(mut import: Import) -> Result<Option<v1::ImportItemResult>, ClientError> {
+pub(super) async fn finish_single_item_import(mut import: Import) -> Result<Option<v1::ImportItemResult>, ClientError> {
     let mut last = None;
     while let Some(event) = import.next().await {
         if let ImportEvent::Result(result) = event? {

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::calls::{PROBE_ACCOUNT, call, change, item_name};
 use super::people::RequestKind;
-use super::{JudgeResult, LifeContext, POLL_INTERVAL, wait_until_or_report};
+use super::{JudgeResult, LongLifeContext, POLL_INTERVAL, wait_until_or_report_violation};
 use crate::judges::Violation;
 use crate::judges::person::FIRST_ACCOUNT;
 use crate::workload::convert::duration;
@@ -21,18 +21,18 @@ const JUDGE: &str = "true time";
 const LONG_TTL_MS: u64 = 300_000;
 /// How much lifetime a session that was created under wrong clocks has left when the clocks are
 /// corrected.
-const TTL_AFTER_CORRECTION_MS: u64 = 12_000;
+const TTL_LEFT_AFTER_CLOCK_CORRECTION_MS: u64 = 12_000;
 /// For how long an item may still be read after its expiry.
-const EXPIRY_DELAY_MAX: Duration = Duration::from_millis(1_500);
+const LATE_EXPIRY_TOLERANCE: Duration = Duration::from_millis(1_500);
 /// The tolerance for an item that expires too early. While its clock is behind, a node cannot
 /// measure how long it was powered off. The cluster adds that downtime when the clocks are
 /// corrected, which makes items expire sooner.
-const EARLY_EXPIRY_MAX: Duration = Duration::from_secs(5);
+const EARLY_EXPIRY_TOLERANCE: Duration = Duration::from_secs(5);
 /// How long the cluster is certain to ignore a clock jump. Clients run only if the clocks stay
 /// wrong for at most this long, because a longer jump would delay the purges that they expect.
-const IGNORED_CLOCK_JUMP_MS_MAX: u64 = 20_000;
+const CLOCK_JUMP_SURELY_IGNORED_FOR_MS: u64 = 20_000;
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn skew_all_clocks(&self, by_ms: i64, for_ms: u64, restarts: bool) -> JudgeResult {
         let (counter, request_id) = (
             format!("count-{}", self.highest_applied_index()),
@@ -60,7 +60,7 @@ impl LifeContext<'_> {
             .for_each(|id| self.cluster.unblock_restart(*id));
         self.count_fault("wrong clocks");
 
-        let (began, ttl_ms) = (Instant::now(), for_ms + TTL_AFTER_CORRECTION_MS);
+        let (began, ttl_ms) = (Instant::now(), for_ms + TTL_LEFT_AFTER_CLOCK_CORRECTION_MS);
         self.put_item_with_ttl("during", ttl_ms).await?;
         let (ttl, answered) = (Duration::from_millis(ttl_ms), Instant::now());
         let slider = match self.configuration.workload.sessions {
@@ -74,15 +74,15 @@ impl LifeContext<'_> {
             }
             self.check_increment_applied_once(&counter, &request_id).await
         };
-        match restarts || for_ms > IGNORED_CLOCK_JUMP_MS_MAX {
+        match restarts || for_ms > CLOCK_JUMP_SURELY_IGNORED_FOR_MS {
             true => watch.await?,
             false => Box::pin(self.run_clients_during(watch)).await?,
         }
         set(0);
 
         let is_back = async || self.has_item("before").await;
-        wait_until_or_report(JUDGE, "a session from before the clock jump is back", is_back).await?;
-        if !self.has_item("during").await? && began.elapsed() + EARLY_EXPIRY_MAX < ttl {
+        wait_until_or_report_violation(JUDGE, "a session from before the clock jump is back", is_back).await?;
+        if !self.has_item("during").await? && began.elapsed() + EARLY_EXPIRY_TOLERANCE < ttl {
             return Err(Violation::new(
                 JUDGE,
                 "a session from the wrong time has ended early".into(),
@@ -91,7 +91,7 @@ impl LifeContext<'_> {
         if let Some(key) = slider {
             Box::pin(self.check_session_after_clock_skew(&key)).await?;
         }
-        sleep_until(answered + ttl + EXPIRY_DELAY_MAX).await;
+        sleep_until(answered + ttl + LATE_EXPIRY_TOLERANCE).await;
         if self.has_item("during").await? {
             return Err(Violation::new(
                 JUDGE,

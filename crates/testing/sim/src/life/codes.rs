@@ -7,7 +7,7 @@ use holdfast_client::v1;
 
 use super::calls::change;
 use super::sessions::password_credential;
-use super::{JudgeResult, LifeContext};
+use super::{JudgeResult, LongLifeContext};
 use crate::judges::Violation;
 use crate::privacy::{REALM, account_name};
 use crate::trace;
@@ -22,7 +22,7 @@ fn email(id: &str) -> String {
     format!("{id}@example.org")
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Creates a login code and leaves it unused, to check later that a restore of the next
     /// checkpoint invalidates it.
     pub(super) async fn create_unused_login_code(&self) -> JudgeResult {
@@ -80,7 +80,7 @@ impl LifeContext<'_> {
 
     async fn set_first_password(&self, id: &str) -> JudgeResult {
         let mut service = self.session_client(self.random_below(usize::MAX) as u64);
-        let session = Box::pin(service.random_action(id)).await;
+        let session = Box::pin(service.take_random_action(id)).await;
         let invoked = trace::now();
         let added = change!(
             self,

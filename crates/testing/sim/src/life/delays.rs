@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 use tonic::bandwidth;
 
 use super::calls::{PROBE_ACCOUNT, call, change, item_name};
-use super::{JudgeResult, LifeContext, wait_until_or_report};
+use super::{JudgeResult, LongLifeContext, wait_until_or_report_violation};
 use crate::judges::Violation;
 use crate::one_run::RECOVERY_TIMEOUT;
 use crate::trace;
@@ -28,12 +28,12 @@ const OUTAGE_DURATION: Duration = Duration::from_secs(6);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The number of items that the replica misses, 3 MB in total.
-const MISSED_ITEM_COUNT: usize = 50;
+const ITEMS_MISSED_BY_REPLICA: usize = 50;
 const ITEM_BYTES: usize = 60_000;
 /// How long the replica may take to join or reconnect before the transfer starts.
-const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
+const REPLICA_CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn run_quorum_outage(&self, leader_stays: bool) -> JudgeResult {
         change!(
             self,
@@ -95,7 +95,7 @@ impl LifeContext<'_> {
         }
         let replica = self.cluster.add_replica(0);
         if !is_new {
-            wait_until_or_report("ready", "a new replica is ready", async || {
+            wait_until_or_report_violation("ready", "a new replica is ready", async || {
                 Ok(self.is_ready(replica))
             })
             .await?;
@@ -116,10 +116,10 @@ impl LifeContext<'_> {
             }
         };
         limit(Some(kbit_per_s));
-        let of_bytes = Duration::from_millis((MISSED_ITEM_COUNT * ITEM_BYTES * 8) as u64 / kbit_per_s);
+        let of_bytes = Duration::from_millis((ITEMS_MISSED_BY_REPLICA * ITEM_BYTES * 8) as u64 / kbit_per_s);
         let (began, goal) = (Instant::now(), self.highest_applied_index());
         while self.applied_index(replica) < goal {
-            if began.elapsed() > of_bytes * 2 + CONNECT_TIME_MAX {
+            if began.elapsed() > of_bytes * 2 + REPLICA_CONNECT_TIME_MAX {
                 let (applied, took) = (self.applied_index(replica), began.elapsed());
                 let message = format!(
                     "replica {replica} is at entry {applied} of {goal} after {took:?}; the bytes take {of_bytes:?}"
@@ -136,7 +136,7 @@ impl LifeContext<'_> {
         self.count_fault("slow-link");
         // Delete the large items, because later snapshots and backups of them would make the run
         // slow.
-        for key in 0..MISSED_ITEM_COUNT {
+        for key in 0..ITEMS_MISSED_BY_REPLICA {
             call!(
                 self,
                 delete_item,
@@ -150,7 +150,7 @@ impl LifeContext<'_> {
     }
 
     async fn write_large_items(&self) -> JudgeResult {
-        for key in 0..MISSED_ITEM_COUNT {
+        for key in 0..ITEMS_MISSED_BY_REPLICA {
             // Values are encrypted, so even zeros cannot be compressed.
             let value = v1::put_item_request::Value::Data(vec![0; ITEM_BYTES].into());
             change!(

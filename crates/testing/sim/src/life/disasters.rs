@@ -13,12 +13,12 @@ use holdfast_types::{NodeId, ShardId};
 use uuid::Uuid;
 
 use super::people::RequestKind;
-use super::{DEFAULT_WORKLOAD_DURATION, JudgeResult, LifeContext, wait_until_or_report};
+use super::{DEFAULT_WORKLOAD_DURATION, JudgeResult, LongLifeContext, wait_until_or_report_violation};
 use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person};
 use crate::privacy::account_name;
-use crate::privacy::restores::{BoxError, backup_origin, restore_cluster, restore_options};
+use crate::privacy::restores::{BoxError, restore_origin_from_backup, restore_cluster, restore_options};
 use crate::{faults, trace};
 
 const SHARD: ShardId = ShardId(0);
@@ -37,27 +37,27 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     /// The backup and the log index from which a restore gets this checkpoint.
     pub(super) async fn restore_origin(&self) -> Result<Origin, BoxError> {
-        let manifest = backup_before(self.cluster_id, self.index).await?;
-        backup_origin(manifest.ok_or("the backup is gone")?, self.index)
+        let manifest = newest_backup_up_to_index(self.cluster_id, self.index).await?;
+        restore_origin_from_backup(manifest.ok_or("the backup is gone")?, self.index)
     }
 
     pub(super) async fn wait_until_archived(&self) -> JudgeResult {
         let is_archived = async || {
             Ok(last_archived_index(self.cluster_id)
                 .await
-                .map_err(restore_violation)?
+                .map_err(failed_restore_violation)?
                 >= self.index)
         };
-        wait_until_or_report("nothing lost", "the log is archived", is_archived).await
+        wait_until_or_report_violation("nothing lost", "the log is archived", is_archived).await
     }
 }
 
-pub(super) fn restore_violation(error: BoxError) -> Violation {
+pub(super) fn failed_restore_violation(error: BoxError) -> Violation {
     Violation::new("nothing lost", format!("no new cluster can be made: {error}"))
 }
 
 /// The cluster's newest full backup that was taken at or before the log index `index`.
-async fn backup_before(cluster_id: Uuid, index: u64) -> Result<Option<Manifest>, BoxError> {
+async fn newest_backup_up_to_index(cluster_id: Uuid, index: u64) -> Result<Option<Manifest>, BoxError> {
     let backups = Place::open(BACKUP_LOCATION)?.list().await?.into_iter();
     for manifest in backups.rev().filter_map(|backup| backup.manifest) {
         if manifest.cluster_id == cluster_id.to_string() && manifest.shard()?.position().index <= index {
@@ -75,17 +75,17 @@ async fn last_archived_index(cluster_id: Uuid) -> Result<u64, BoxError> {
     Ok(files.iter().map(|file| file.last).max().unwrap_or(0))
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Records the current state as a checkpoint that can be restored.
     pub(super) async fn record_checkpoint(&self) -> JudgeResult {
         let cluster_id = self.cluster.id();
         let has_backup = async || {
-            Ok(backup_before(cluster_id, self.highest_applied_index())
+            Ok(newest_backup_up_to_index(cluster_id, self.highest_applied_index())
                 .await
-                .map_err(restore_violation)?
+                .map_err(failed_restore_violation)?
                 .is_some())
         };
-        wait_until_or_report("nothing lost", "the cluster has a backup", has_backup).await?;
+        wait_until_or_report_violation("nothing lost", "the cluster has a backup", has_backup).await?;
         let (index, people) = (self.highest_applied_index(), self.people.borrow().clone());
         self.checkpoints.borrow_mut().push(Checkpoint {
             cluster_id,
@@ -111,7 +111,7 @@ impl LifeContext<'_> {
         let options = self.destroy_cluster(&then).await?;
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore");
-        self.start_restored_cluster(disk.map_err(restore_violation)?)
+        self.start_restored_cluster(disk.map_err(failed_restore_violation)?)
             .await
     }
 
@@ -126,11 +126,11 @@ impl LifeContext<'_> {
         options.spared = BTreeSet::from([account_name(&self.person(who).ids[FIRST_ACCOUNT])]);
         let disk = Box::pin(self.restore_to_disk(&then, &options)).await;
         self.count_fault("restore that spares");
-        self.start_restored_cluster(disk.map_err(restore_violation)?)
+        self.start_restored_cluster(disk.map_err(failed_restore_violation)?)
             .await
     }
 
-    pub(super) async fn recover_from_survivor(&self) -> JudgeResult {
+    pub(super) async fn recover_from_surviving_node(&self) -> JudgeResult {
         let then = self.rewind_to_checkpoint(0);
         // Do not isolate the leader: it would append uncommitted requests to its log, and the model
         // could not predict which of them the recovery keeps.
@@ -142,7 +142,7 @@ impl LifeContext<'_> {
         let options = self.destroy_cluster(&then).await?;
         let disk = Box::pin(self.recover_to_disk(survivor, &options)).await;
         self.count_fault("recover");
-        self.start_restored_cluster(disk.map_err(restore_violation)?)
+        self.start_restored_cluster(disk.map_err(failed_restore_violation)?)
             .await
     }
 
@@ -152,7 +152,7 @@ impl LifeContext<'_> {
         // Request a deletion just before the cluster is lost, so that the short grace period has
         // not ended yet and the deletion is still pending.
         if let Some(who) = self
-            .matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
+            .indexes_of_people_where(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
             .first()
         {
             self.send_request(*who, FIRST_ACCOUNT, RequestKind::Delete)
@@ -161,7 +161,7 @@ impl LifeContext<'_> {
         // Wait until the cluster reports all erasures as recorded in the erasure ledger, because
         // only recorded erasures must survive a restore. The restore then also tests that this
         // report is true.
-        self.await_erasures("recorded", |status| status.recorded_number)
+        self.await_erasure_stage("recorded", |status| status.recorded_number)
             .await?;
         then.wait_until_archived().await?;
         for id in self.cluster.active_node_ids() {
@@ -174,7 +174,7 @@ impl LifeContext<'_> {
         Ok(RestoreOptions {
             relatives: self.other_cluster_ids(then.cluster_id),
             keeps_sessions: self.decide_if_restore_keeps_sessions(then.time)?,
-            ..restore_options(self.cluster.next_cluster())
+            ..restore_options(self.cluster.next_restored_cluster())
         })
     }
 
@@ -214,10 +214,10 @@ impl LifeContext<'_> {
         // Simulate a power cut, to check that everything the restore has written is durable.
         disk.crash();
         self.monitor.reset_for_new_cluster();
-        self.cluster.start_next_cluster(disk);
+        self.cluster.start_next_restored_cluster(disk);
         self.client.replace(self.cluster.operators_client());
         self.check_all_people().await?;
-        self.reread_sessions().await?;
+        self.reread_and_check_sessions().await?;
         self.check_login_codes_after_restore().await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {

@@ -19,8 +19,8 @@ use holdfast_types::{AccountId, AccountState, Millis, NodeId};
 use tokio::time::sleep;
 
 use super::calls::{PROBE_ACCOUNT, change};
-use super::disasters::{Checkpoint, restore_violation};
-use super::{JudgeResult, LifeContext, POLL_INTERVAL, wait_until_or_report};
+use super::disasters::{Checkpoint, failed_restore_violation};
+use super::{JudgeResult, LongLifeContext, POLL_INTERVAL, wait_until_or_report_violation};
 use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
 use crate::privacy::restores::{BoxError, realm_rows, restore_cluster, test_restore_options};
@@ -29,7 +29,7 @@ use crate::privacy::{REALM, account_name};
 const JUDGE: &str = "fence";
 /// The number of accounts that the test purges, bans or revokes a credential of. It is enough to
 /// keep the old cluster busy until the restore blocks its writes.
-const TARGET_ACCOUNT_COUNT: usize = 45;
+const ACCOUNTS_CHANGED_DURING_RESTORE: usize = 45;
 /// The nodes' default interval for archiving the log, in seconds. It is so long that the test shuts
 /// the nodes down well before it has passed.
 const LONG_ARCHIVE_INTERVAL_S: u64 = 60;
@@ -37,7 +37,7 @@ const LONG_ARCHIVE_INTERVAL_S: u64 = 60;
 /// An account, and the id of its credential.
 type AccountAndCredentialId = (String, String);
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn replace_serving_cluster(&self) -> JudgeResult {
         let (targets, then, mut options) = self.prepare_restore().await?;
         options.running.insert(self.cluster.id().to_string());
@@ -52,7 +52,7 @@ impl LifeContext<'_> {
             Box::pin(self.purge_ban_or_revoke_targets(&targets, &is_over))
         )?;
         self.count_fault("replacement of a living cluster");
-        check_changes_restored(&*engine, &targets, done)?;
+        check_restore_reapplied_changes(&*engine, &targets, done)?;
         self.check_writes_fenced().await?;
         for id in self.cluster.active_node_ids() {
             self.cluster.cut_power(id);
@@ -80,10 +80,10 @@ impl LifeContext<'_> {
             sleep(POLL_INTERVAL * self.random_below(10) as u32).await;
         }
         let has_stopped = async || Ok(nodes.iter().all(|id| self.cluster.node(*id).is_none()));
-        wait_until_or_report(JUDGE, "all nodes have stopped", has_stopped).await?;
+        wait_until_or_report_violation(JUDGE, "all nodes have stopped", has_stopped).await?;
         let engine = Box::pin(restore_to_engine(&options, &then)).await?;
         self.count_fault("replacement of a stopped cluster");
-        check_changes_restored(&*engine, &targets, done)?;
+        check_restore_reapplied_changes(&*engine, &targets, done)?;
         for id in &nodes {
             self.set_archive_interval(*id, 1);
             self.cluster.unblock_restart(*id);
@@ -134,8 +134,8 @@ impl LifeContext<'_> {
         };
         Box::pin(lift)
             .await
-            .map_err(|error| restore_violation(error.into()))?;
-        wait_until_or_report(JUDGE, "the cluster takes writes again", async || {
+            .map_err(|error| failed_restore_violation(error.into()))?;
+        wait_until_or_report_violation(JUDGE, "the cluster takes writes again", async || {
             self.accepts_write().await
         })
         .await
@@ -143,7 +143,7 @@ impl LifeContext<'_> {
 
     async fn create_target_accounts(&self) -> JudgeResult<Vec<AccountAndCredentialId>> {
         let (mut targets, first) = (Vec::new(), self.highest_applied_index());
-        for number in 0..TARGET_ACCOUNT_COUNT {
+        for number in 0..ACCOUNTS_CHANGED_DURING_RESTORE {
             let id = format!("fence-{first}-{number}");
             change!(
                 self,
@@ -215,10 +215,10 @@ async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> Judge
     let engine: Arc<dyn Engine> = Arc::new(
         FaultyDisk::new(0)
             .open()
-            .map_err(|error| restore_violation(error.into()))?,
+            .map_err(|error| failed_restore_violation(error.into()))?,
     );
     let made = async { restore_cluster(options, then.restore_origin().await?, engine.clone()).await };
-    match made.await.map_err(restore_violation)?.changes.ending.is_complete {
+    match made.await.map_err(failed_restore_violation)?.changes.ending.is_complete {
         true => Ok(engine),
         false => Err(Violation::new(
             JUDGE,
@@ -227,12 +227,12 @@ async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> Judge
     }
 }
 
-fn check_changes_restored(
+fn check_restore_reapplied_changes(
     engine: &dyn Engine,
     targets: &[AccountAndCredentialId],
     done: usize,
 ) -> JudgeResult {
-    match find_missing_change(engine, targets, done).map_err(restore_violation)? {
+    match find_missing_change(engine, targets, done).map_err(failed_restore_violation)? {
         Some(wrong) => Err(Violation::new(
             JUDGE,
             format!("the restored cluster lacks {wrong}"),

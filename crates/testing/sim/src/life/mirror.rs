@@ -3,8 +3,8 @@
 
 use holdfast_client::{ImportOptions, v1};
 
-use super::calls::{call, import_result};
-use super::{DEFAULT_WORKLOAD_DURATION, JudgeResult, LifeContext};
+use super::calls::{call, finish_single_item_import};
+use super::{DEFAULT_WORKLOAD_DURATION, JudgeResult, LongLifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord};
@@ -18,7 +18,7 @@ fn violation_unless(holds: bool, id: &str, otherwise: &str) -> JudgeResult {
         .ok_or_else(|| Violation::new("mirror", format!("{id} {otherwise}")))
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn mirror_during_fault(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("mirror");
         self.run_clients_during(async { self.set_mirror(true).await.map(drop) })
@@ -26,12 +26,12 @@ impl LifeContext<'_> {
         let copy = async {
             let source = self.export_rows().await?;
             for who in
-                self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
+                self.indexes_of_people_where(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
             {
                 let id = &self.person(who).ids[FIRST_ACCOUNT];
                 let row = source.iter().find(|row| row.account_id == *id);
                 violation_unless(row.is_some(), id, "is not in the export")?;
-                Box::pin(self.copy_changed_row(who, row.cloned().unwrap_or_default())).await?;
+                Box::pin(self.check_stale_mirror_is_refused(who, row.cloned().unwrap_or_default())).await?;
                 self.check_person_against_model(who).await?;
             }
             Ok(())
@@ -43,7 +43,7 @@ impl LifeContext<'_> {
 
     /// Copies a changed row as a new mirroring process. Then sends the old row as the previous
     /// mirroring process, which the cluster must refuse.
-    async fn copy_changed_row(&self, who: usize, old: v1::ImportItem) -> JudgeResult {
+    async fn check_stale_mirror_is_refused(&self, who: usize, old: v1::ImportItem) -> JudgeResult {
         use v1::ImportAction::{Rejected, Skipped, Updated};
         let (id, invoked) = (&old.account_id, trace::now());
         violation_unless(
@@ -177,7 +177,7 @@ impl LifeContext<'_> {
                 if let Some(generation) = generation {
                     import = import.mirroring(generation);
                 }
-                Ok(import_result(import).await?.unwrap_or_default().action())
+                Ok(finish_single_item_import(import).await?.unwrap_or_default().action())
             })
         })
         .await

@@ -8,10 +8,10 @@ use holdfast_client::v1;
 use tokio::time::sleep;
 
 use super::calls::{change, item_name};
-use super::{JudgeResult, LifeContext};
+use super::{JudgeResult, LongLifeContext};
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
-use crate::privacy::{CONSENT_PURPOSE, REALM, account_marker, account_name};
+use crate::privacy::{CONSENT_PURPOSE, REALM, personal_data_marker, account_name};
 use crate::trace;
 
 /// The number of simulated users that each client serves at a time. It is small, so that each user
@@ -40,7 +40,7 @@ pub(super) enum RequestKind {
 }
 
 /// The kinds of request for an active account, and how often each is chosen.
-const ACTIVE_ACCOUNT_WEIGHTS: &[(RequestKind, usize)] = &[
+const REQUEST_WEIGHTS_WHILE_ACTIVE: &[(RequestKind, usize)] = &[
     (RequestKind::Item, 3),
     (RequestKind::Credential, 2),
     (RequestKind::Remove, 3),
@@ -52,7 +52,7 @@ const ACTIVE_ACCOUNT_WEIGHTS: &[(RequestKind, usize)] = &[
     (RequestKind::Purge, 1),
 ];
 /// The kinds of request for an account whose deletion is pending, and how often each is chosen.
-const PENDING_DELETION_WEIGHTS: &[(RequestKind, usize)] = &[
+const REQUEST_WEIGHTS_WHILE_PENDING_DELETION: &[(RequestKind, usize)] = &[
     (RequestKind::Undelete, 4),
     (RequestKind::Hold, 3),
     (RequestKind::Withdraw, 1),
@@ -60,12 +60,12 @@ const PENDING_DELETION_WEIGHTS: &[(RequestKind, usize)] = &[
     (RequestKind::Purge, 1),
 ];
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Sends random requests for the people of one client, until `is_over` is set.
     pub(super) async fn run_client(&self, client: usize, is_over: &Cell<bool>) -> JudgeResult {
         let prefix = format!("c{client}-");
         while !is_over.get() {
-            let served = self.matching_people_indexes(|one| {
+            let served = self.indexes_of_people_where(|one| {
                 one.ids[FIRST_ACCOUNT].starts_with(&prefix)
                     && one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone
             });
@@ -80,7 +80,7 @@ impl LifeContext<'_> {
     }
 
     /// The indexes of the people that `is_chosen` accepts.
-    pub(super) fn matching_people_indexes(&self, is_chosen: impl Fn(&Person) -> bool) -> Vec<usize> {
+    pub(super) fn indexes_of_people_where(&self, is_chosen: impl Fn(&Person) -> bool) -> Vec<usize> {
         let people = self.people.borrow();
         (0..people.len()).filter(|who| is_chosen(&people[*who])).collect()
     }
@@ -115,9 +115,9 @@ impl LifeContext<'_> {
             Some(self.random_below(2)).filter(|side| person.erasure_stage(*side) != ErasureStage::Gone);
         let side = person.surviving_account_index(side.unwrap_or(FIRST_ACCOUNT));
         let weights = if person.erasure_stage(side) == ErasureStage::Active {
-            ACTIVE_ACCOUNT_WEIGHTS
+            REQUEST_WEIGHTS_WHILE_ACTIVE
         } else {
-            PENDING_DELETION_WEIGHTS
+            REQUEST_WEIGHTS_WHILE_PENDING_DELETION
         };
         let wishes: Vec<_> = weights
             .iter()
@@ -146,7 +146,7 @@ impl LifeContext<'_> {
             RequestKind::Remove => self.remove_owned_record(&person, side).await?,
             RequestKind::Grant => self.record_consent(id, v1::ConsentDecision::Granted).await?,
             RequestKind::Withdraw => self.record_consent(id, v1::ConsentDecision::Withdrawn).await?,
-            RequestKind::Merge => self.toggle_merge(&person).await?,
+            RequestKind::Merge => self.merge_or_undo_merge(&person).await?,
             RequestKind::Hold => self.set_legal_hold(id, !person.accounts[side].is_held).await?,
             RequestKind::Delete => {
                 // Subtracts 1 ms, because the simulator's clock and the cluster's round to
@@ -193,7 +193,7 @@ impl LifeContext<'_> {
 
     async fn create_account(&self, id: &str) -> JudgeResult<Option<Effect>> {
         let account = v1::Account {
-            display_name: account_marker(id),
+            display_name: personal_data_marker(id),
             ..Default::default()
         };
         let created = change!(
@@ -303,7 +303,7 @@ impl LifeContext<'_> {
         }
     }
 
-    async fn toggle_merge(&self, person: &Person) -> JudgeResult<Option<Effect>> {
+    async fn merge_or_undo_merge(&self, person: &Person) -> JudgeResult<Option<Effect>> {
         let [first, second] = person.ids.each_ref().map(|id| account_name(id));
         let is_done = if person.is_merged {
             change!(self, undo_merge, UndoMergeRequest { name: second }).is_some()

@@ -4,12 +4,12 @@ use futures::future::try_join_all;
 use holdfast_client::v1;
 
 use super::calls::{call, collection_name};
-use super::{JudgeResult, LifeContext, wait_until_or_report};
+use super::{JudgeResult, LongLifeContext, wait_until_or_report_violation};
 use crate::judges::person::{Account, ErasureStage, OwnedRecord, Person};
 use crate::privacy::{CONSENT_PURPOSE, REALM, account_name};
 use crate::trace;
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn check_person_against_model(&self, who: usize) -> JudgeResult {
         let [first, second] = self.person(who).ids;
         let ((first, _), (second, is_merged)) = (
@@ -17,11 +17,11 @@ impl LifeContext<'_> {
             self.read_account(&second).await?,
         );
         self.results.borrow_mut().checked += 1;
-        self.people.borrow_mut()[who].check_and_update(&[first, second], is_merged, trace::now_ms())
+        self.people.borrow_mut()[who].check_reads_and_update_model(&[first, second], is_merged, trace::now_ms())
     }
 
     pub(super) async fn check_all_people(&self) -> JudgeResult {
-        let everyone = self.matching_people_indexes(|_| true).into_iter();
+        let everyone = self.indexes_of_people_where(|_| true).into_iter();
         try_join_all(everyone.map(|who| self.check_person_against_model(who)))
             .await
             .map(drop)
@@ -29,7 +29,7 @@ impl LifeContext<'_> {
 
     /// Each request for deletion must end in a purge, unless the account has a legal hold.
     pub(super) async fn await_purges(&self) -> JudgeResult {
-        for who in self.matching_people_indexes(Person::has_pending_purge) {
+        for who in self.indexes_of_people_where(Person::has_pending_purge) {
             self.await_purge(who).await?;
         }
         Ok(())
@@ -42,7 +42,7 @@ impl LifeContext<'_> {
                 .await
                 .map(|()| !self.person(who).has_pending_purge())
         };
-        wait_until_or_report("nothing forgotten", &what, is_purged).await
+        wait_until_or_report_violation("nothing forgotten", &what, is_purged).await
     }
 
     /// An account, and whether it is merged.

@@ -11,7 +11,7 @@ use holdfast_types::NodeId;
 use tokio::time::sleep;
 
 use super::calls::PROBE_ACCOUNT;
-use super::{JudgeResult, LifeContext};
+use super::{JudgeResult, LongLifeContext};
 use crate::judges::Violation;
 use crate::privacy::account_name;
 
@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// may hit the checking call itself.
 const FAILED_CHECKS_MAX: u32 = 3;
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Whether a node reports that it is ready. A paused node does not count, because it would not
     /// answer a readiness probe.
     pub(super) fn is_ready(&self, id: NodeId) -> bool {

@@ -12,16 +12,16 @@ use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Client, ClientError, v1};
 use tokio::time::{sleep, timeout};
 
-use super::{JudgeResult, LifeContext};
+use super::{JudgeResult, LongLifeContext};
 use crate::judges::Violation;
 use crate::judges::person::{ErasureStage, FIRST_ACCOUNT};
-use crate::privacy::{REALM, account_marker, account_name};
+use crate::privacy::{REALM, personal_data_marker, account_name};
 use crate::trace;
 
 /// The pause between two rounds of consuming changes and judging receipts.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(1_500);
 /// How long a consumer reads in each round.
-const READ_DURATION: Duration = Duration::from_millis(100);
+const FEED_READ_TIME_PER_ROUND: Duration = Duration::from_millis(100);
 /// The number of erasure receipts that are checked in each round.
 const RECEIPTS_PER_ROUND: usize = 4;
 
@@ -56,7 +56,7 @@ impl Consumer {
         format!("{:?}", self.habit).to_lowercase()
     }
 
-    async fn follow_feed(&mut self, world: &LifeContext<'_>, client: &Client) -> Result<(), ClientError> {
+    async fn follow_feed(&mut self, world: &LongLifeContext<'_>, client: &Client) -> Result<(), ClientError> {
         let start = if self.cursor.is_empty() {
             self.acknowledge(world, client).await?;
             Some(Start::Snapshot(v1::SnapshotStart {}))
@@ -82,7 +82,7 @@ impl Consumer {
                 }
             }
         };
-        match timeout(READ_DURATION, read).await {
+        match timeout(FEED_READ_TIME_PER_ROUND, read).await {
             Ok(error) => Err(error),
             Err(_) => self.acknowledge(world, client).await,
         }
@@ -103,7 +103,7 @@ impl Consumer {
         self.cursor = message.cursor;
     }
 
-    async fn acknowledge(&self, world: &LifeContext<'_>, client: &Client) -> Result<(), ClientError> {
+    async fn acknowledge(&self, world: &LongLifeContext<'_>, client: &Client) -> Result<(), ClientError> {
         let request = v1::AcknowledgeChangesRequest {
             parent: REALM.into(),
             consumer: self.name(),
@@ -115,7 +115,7 @@ impl Consumer {
     }
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Runs the change-feed consumers and checks erasure receipts in a loop, until it finds a
     /// violation.
     pub(super) async fn watch_receipts(&self) -> JudgeResult {
@@ -135,7 +135,7 @@ impl LifeContext<'_> {
                         trace::event("consumer", &format!("name={} {error}", consumer.name()));
                     }
                 }
-                let mut purged = self.matching_people_indexes(|person| {
+                let mut purged = self.indexes_of_people_where(|person| {
                     person.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Gone
                 });
                 self.dice.borrow_mut().shuffle(&mut purged);
@@ -187,7 +187,7 @@ impl LifeContext<'_> {
                 .insert((self.cluster.id(), id.to_owned()))
         {
             for node in self.cluster.active_node_ids() {
-                if let Some(place) = self.cluster.disk(node).find(account_marker(id).as_bytes()) {
+                if let Some(place) = self.cluster.disk(node).find(personal_data_marker(id).as_bytes()) {
                     return wrong(format!("says clean, but node {node} has the account in {place}"));
                 }
             }

@@ -3,8 +3,8 @@
 
 use holdfast_client::{Client, ClientConfig, ImportOptions, v1};
 
-use super::calls::{call, change, import_result};
-use super::{JudgeResult, LifeContext};
+use super::calls::{call, change, finish_single_item_import};
+use super::{JudgeResult, LongLifeContext};
 use crate::config::Fault;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord};
@@ -19,7 +19,7 @@ fn violation_if(has_happened: bool, id: &str, what: &str) -> JudgeResult {
     }
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     pub(super) async fn repair_during_fault(&self, fault: &Fault, for_ms: u64) -> JudgeResult {
         self.count_fault("repair");
         // Use a new caller name for each job. The test never unblocks a caller after `StopCaller`,
@@ -28,7 +28,7 @@ impl LifeContext<'_> {
         call!(self, stop_caller, StopCallerRequest { caller: job.clone() });
         let repairs = async {
             for who in
-                self.matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
+                self.indexes_of_people_where(|one| one.erasure_stage(FIRST_ACCOUNT) == ErasureStage::Active)
             {
                 let id = &self.person(who).ids[FIRST_ACCOUNT];
                 violation_if(
@@ -145,7 +145,7 @@ impl LifeContext<'_> {
                     let client = Client::connect(config).expect("the simulated addresses are well formed");
                     let options = ImportOptions::new(REALM, import_id, v1::ImportMode::Patch);
                     let import = client.import_accounts(options, futures::stream::iter([item.clone()]));
-                    Ok(import_result(import)
+                    Ok(finish_single_item_import(import)
                         .await?
                         .is_some_and(|result| result.code == 0))
                 })

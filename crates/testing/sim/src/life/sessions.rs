@@ -9,7 +9,7 @@ use holdfast_client::v1::credential::Value;
 use tokio::time::sleep;
 
 use super::calls::{PROBE_ACCOUNT, change};
-use super::{JudgeResult, LifeContext};
+use super::{JudgeResult, LongLifeContext};
 use crate::history::{EndScope, SessionFact};
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord, SECOND_ACCOUNT};
 use crate::judges::{self, Violation};
@@ -21,19 +21,19 @@ use crate::workload::sessions::SessionClient;
 /// The number of clients that use sessions concurrently.
 const SESSION_CLIENT_COUNT: usize = 2;
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Takes random actions with the sessions of all people, until `is_over` is set.
     pub(super) async fn use_sessions(&self, is_over: &Cell<bool>) -> JudgeResult {
         let serve = async || {
             while self.configuration.workload.sessions && !is_over.get() {
                 let people = self
-                    .matching_people_indexes(|one| one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone);
+                    .indexes_of_people_where(|one| one.erasure_stage(FIRST_ACCOUNT) != ErasureStage::Gone);
                 let id = match people.get(self.random_below(people.len() + 1)) {
                     Some(who) => self.person(*who).ids[self.random_below(2)].clone(),
                     None => PROBE_ACCOUNT.into(),
                 };
                 let mut service = self.session_client(self.random_below(usize::MAX) as u64);
-                Box::pin(service.random_action(&id)).await;
+                Box::pin(service.take_random_action(&id)).await;
                 sleep(Duration::from_millis(self.random_below(150) as u64 + 1)).await;
             }
         };
@@ -86,7 +86,7 @@ impl LifeContext<'_> {
             self.count_fault("restore that keeps sessions");
             let now = trace::now();
             self.recorder
-                .with_session_events(|events| judges::sessions::rewind_events(events, then, now));
+                .with_session_events(|events| judges::sessions::rewind_events_for_restore(events, then, now));
         } else {
             self.record_session_end("", trace::now(), "restore".into());
         }
@@ -94,7 +94,7 @@ impl LifeContext<'_> {
     }
 
     /// Reads the newest sessions again, and checks all session events so far.
-    pub(super) async fn reread_sessions(&self) -> JudgeResult {
+    pub(super) async fn reread_and_check_sessions(&self) -> JudgeResult {
         Box::pin(self.session_client(0).reread_newest_sessions()).await;
         self.check_recorded_sessions()
     }

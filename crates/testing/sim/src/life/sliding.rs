@@ -12,7 +12,7 @@ use holdfast_markers::sizes::INACTIVE_MS_MIN;
 use tokio::time::{Instant, sleep};
 
 use super::calls::{PROBE_ACCOUNT, call, change};
-use super::{JudgeResult, LifeContext, POLL_INTERVAL};
+use super::{JudgeResult, LongLifeContext, POLL_INTERVAL};
 use crate::judges::Violation;
 use crate::privacy::{REALM, account_name};
 use crate::workload::convert::duration;
@@ -29,7 +29,7 @@ fn violation<T>(what: &str) -> JudgeResult<T> {
     Err(Violation::new(JUDGE, what.into()))
 }
 
-impl LifeContext<'_> {
+impl LongLifeContext<'_> {
     /// Creates an account with a session, whose key is the account's id.
     pub(super) async fn create_sliding_session(&self) -> JudgeResult<String> {
         let id = format!("slider-{}", self.request_id());
@@ -102,11 +102,11 @@ impl LifeContext<'_> {
         self.create_with_password(&id).await?;
         let mut service = self.session_client(self.random_below(usize::MAX) as u64);
         let devices = Box::pin(service.use_sessions_until_expiry(&id));
-        futures::join!(devices, Box::pin(self.check_retention_skips_active())).1?;
-        self.reread_sessions().await
+        futures::join!(devices, Box::pin(self.check_retention_keeps_active_account())).1?;
+        self.reread_and_check_sessions().await
     }
 
-    async fn check_retention_skips_active(&self) -> JudgeResult {
+    async fn check_retention_keeps_active_account(&self) -> JudgeResult {
         let (id, began) = (self.create_sliding_session().await?, Instant::now());
         while began.elapsed() < Duration::from_millis(INACTIVE_MS_MIN + 2_000) {
             sleep(POLL_INTERVAL).await;

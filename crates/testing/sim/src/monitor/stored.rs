@@ -29,7 +29,7 @@ pub(super) fn has_durable_entry(cluster: &Cluster, node: Node, entry: LogPositio
             None => durably_applied_index(&*disk) >= entry.index,
         }
     };
-    cluster.all_node_ids().contains(&machine_id_of_member(node)) && cluster.disks(node).into_iter().any(holds)
+    cluster.all_node_ids().contains(&machine_id_of_member(node)) && cluster.all_disks_ever_used(node).into_iter().any(holds)
 }
 
 /// Reads the shard's log entries in this index range from a disk. A key consists of the shard and
@@ -55,12 +55,12 @@ pub(super) fn read_log_entries(disk: &dyn View, from: u64, to: u64) -> Vec<(u64,
 
 /// The index of the last entry whose effect is durable on the disk, or 0.
 pub(super) fn durably_applied_index(disk: &dyn View) -> u64 {
-    decode_log_id_index(disk, Family::Meta, b'a')
+    read_index_of_stored_log_id(disk, Family::Meta, b'a')
 }
 
 /// The index up to which the log on the disk is durably purged, or 0.
 pub(super) fn durably_purged_index(disk: &dyn View) -> u64 {
-    decode_log_id_index(disk, Family::RaftMeta, b'p')
+    read_index_of_stored_log_id(disk, Family::RaftMeta, b'p')
 }
 
 /// Whether a snapshot is replacing the state. After a restart, the node first finishes that
@@ -70,7 +70,7 @@ pub(super) fn is_installing_snapshot(disk: &dyn View) -> bool {
 }
 
 /// Reads the index from a stored log id, which consists of a format byte, a term and an index.
-fn decode_log_id_index(disk: &dyn View, family: Family, tag: u8) -> u64 {
+fn read_index_of_stored_log_id(disk: &dyn View, family: Family, tag: u8) -> u64 {
     let stored = disk.get(family, &[0, 0, 0, 0, tag]).ok().flatten();
     stored
         .as_ref()

@@ -198,7 +198,7 @@ pub(super) fn task_counts() -> BTreeMap<String, usize> {
 
 /// The source locations that have more running tasks in `tasks` than in `later`, with the largest
 /// surplus first.
-pub(super) fn extra_tasks(
+pub(super) fn surplus_tasks_by_location(
     tasks: &BTreeMap<String, usize>,
     later: &BTreeMap<String, usize>,
 ) -> Vec<(usize, String)> {

@@ -16,10 +16,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(5);
 /// The minimum time for which the leader's zone is watched. A leader moves to a preferred zone
 /// after 15 seconds.
-const WATCH_TIME_MIN: Duration = Duration::from_secs(22);
+const LEADER_ZONE_WATCH_TIME_MIN: Duration = Duration::from_secs(22);
 /// How long leadership may take to reach the preferred zone. This includes the pause after one
 /// failed transfer.
-const WATCH_TIME_MAX: Duration = Duration::from_secs(120);
+const LEADER_ZONE_WATCH_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// Checks that leadership moves towards the preferred zones: each voter in a better zone than the
 /// final leader's must have led at some point. On a network without message loss, leadership must
@@ -36,7 +36,7 @@ pub(super) async fn check_leader_zone(
         position.unwrap_or(usize::MAX)
     };
     let (began, mut have_led, mut last) = (Instant::now(), BTreeSet::new(), None);
-    while began.elapsed() < WATCH_TIME_MAX {
+    while began.elapsed() < LEADER_ZONE_WATCH_TIME_MAX {
         sleep(POLL_INTERVAL).await;
         let Some(leader) = cluster.leader() else { continue };
         have_led.insert(leader);
@@ -51,7 +51,7 @@ pub(super) async fn check_leader_zone(
             ));
         }
         let is_better = |id| rank(id) < rank(leader) && !have_led.contains(&id) && cluster.node(id).is_some();
-        if began.elapsed() >= WATCH_TIME_MIN && !cluster.voters().into_iter().any(is_better) {
+        if began.elapsed() >= LEADER_ZONE_WATCH_TIME_MIN && !cluster.voters().into_iter().any(is_better) {
             return Ok(());
         }
     }

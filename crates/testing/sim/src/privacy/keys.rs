@@ -22,15 +22,15 @@ use crate::workload::dice::Dice;
 /// The id of this module's random number stream, which keeps its choices independent of other
 /// modules.
 const RNG_STREAM: u64 = 401;
-const LAGGING_NODE: NodeId = 1;
+const NODE_WITH_LAGGING_ROOT_KEY: NodeId = 1;
 const MAIN_KEY_SOURCE: &str = "root";
 const LAGGING_KEY_SOURCE: &str = "late-root";
 /// The key source that has all versions of the root key, as restores need.
 const ALL_VERSIONS_KEY_SOURCE: &str = "archived-root";
 
 thread_local! {
-    /// The newest version of the root key that `LAGGING_NODE` has. That node gets each new version
-    /// late.
+    /// The newest version of the root key that `NODE_WITH_LAGGING_ROOT_KEY` has. That node gets
+    /// each new version late.
     static LAGGING_ROOT_KEY_VERSION: Cell<u32> = const { Cell::new(1) };
 }
 
@@ -49,7 +49,7 @@ fn key_source(name: &str) -> RootKeySource {
 }
 
 pub(crate) fn node_key_source(node: NodeId) -> RootKeySource {
-    key_source(if node == LAGGING_NODE {
+    key_source(if node == NODE_WITH_LAGGING_ROOT_KEY {
         LAGGING_KEY_SOURCE
     } else {
         MAIN_KEY_SOURCE
@@ -83,13 +83,13 @@ fn root_key_version(status: &v1::GetPrivacyStatusResponse) -> Option<u32> {
 
 impl PrivacyWorkload {
     pub(super) fn check_root_key_version(&self, status: &v1::GetPrivacyStatusResponse) {
-        let is_member = status.members.iter().any(|member| member.node_id == LAGGING_NODE);
+        let is_member = status.members.iter().any(|member| member.node_id == NODE_WITH_LAGGING_ROOT_KEY);
         if let Some(version) =
             root_key_version(status).filter(|version| is_member && *version > LAGGING_ROOT_KEY_VERSION.get())
         {
             self.report_violation(
                 "keys",
-                format!("version {version} of the root key is in use, but node {LAGGING_NODE} lacks it"),
+                format!("version {version} of the root key is in use, but node {NODE_WITH_LAGGING_ROOT_KEY} lacks it"),
             );
         }
     }
@@ -120,7 +120,7 @@ impl PrivacyWorkload {
             simulated::set(LAGGING_KEY_SOURCE, &versions);
             LAGGING_ROOT_KEY_VERSION.set(version);
             while rotated.is_ok() && Instant::now() < until {
-                if Box::pin(self.check_status())
+                if Box::pin(self.check_privacy_status())
                     .await
                     .is_ok_and(|status| root_key_version(&status) == Some(version))
                 {

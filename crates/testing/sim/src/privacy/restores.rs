@@ -61,7 +61,7 @@ pub(crate) fn test_restore_options(number: u64) -> RestoreOptions {
 }
 
 /// The source for a restore: this backup, with the archived log replayed up to `index`.
-pub(crate) fn backup_origin(manifest: Manifest, index: u64) -> Result<Origin, BoxError> {
+pub(crate) fn restore_origin_from_backup(manifest: Manifest, index: u64) -> Result<Origin, BoxError> {
     Ok(Origin::Backup(Box::new(ChosenBackup {
         place: Place::open(BACKUP_LOCATION)?,
         manifest,
@@ -149,7 +149,7 @@ impl PrivacyWorkload {
 
     async fn check_restore_at(&self, manifest: &Manifest, moment: u64) -> Result<(), BoxError> {
         let engine: Arc<dyn Engine> = Arc::new(FaultyDisk::new(moment).open()?);
-        let origin = backup_origin(manifest.clone(), moment)?;
+        let origin = restore_origin_from_backup(manifest.clone(), moment)?;
         restore_cluster(&test_restore_options(moment), origin, engine.clone()).await?;
         self.check_restored_people(&realm_rows(&engine.view().into())?, moment)
     }

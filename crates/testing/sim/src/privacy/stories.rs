@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::consumer::Consumer;
 use super::{
     CONSENT_PURPOSE, DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, PrivacyWorkload, REALM,
-    account_marker, account_name, purpose_keys, retry_until, set_retention,
+    personal_data_marker, account_name, purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
 use crate::judges::person::{Effect, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
@@ -35,7 +35,7 @@ macro_rules! change {
         let request = v1::$request {
             $($field: $value,)*
             request_id: request_id(&mut $story.dice, 0).to_string(),
-            context: Some(v1::RequestContext { reason: account_marker($id), ..Default::default() }),
+            context: Some(v1::RequestContext { reason: personal_data_marker($id), ..Default::default() }),
             ..Default::default()
         };
         let answer = retry_until!($story.people, $story.until, |client, options| client.$method(request.clone(), options))?;
@@ -179,7 +179,7 @@ impl ErasureScenario<'_> {
             ..Default::default()
         };
         let account = v1::Account {
-            display_name: account_marker(id),
+            display_name: personal_data_marker(id),
             attributes: [(EXPIRING_ATTRIBUTE.into(), attribute)].into(),
             ..Default::default()
         };
@@ -198,7 +198,7 @@ impl ErasureScenario<'_> {
         let item = format!(
             "{}/collections/notes/items/{}",
             account_name(id),
-            account_marker(id)
+            personal_data_marker(id)
         );
         let one = Some(v1::put_item_request::Value::Json("1".into()));
         change!(

@@ -14,7 +14,7 @@ use crate::summary::Summary;
 /// take seconds. Time spent waiting for a CPU core does not count.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a hung run may take to write its report.
-const REPORT_TIME_MAX: Duration = Duration::from_secs(30);
+const HANG_REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The run to execute.
 #[derive(Debug, Clone)]
@@ -41,7 +41,7 @@ impl<'a> RunSource<'a> {
             RunSource::Varied(path, seed) => {
                 format!("{} --seed {seed}", RunSource::Stored(path).replay_command(None))
             }
-            RunSource::Stored(path) => match super::regressions::name_of(path) {
+            RunSource::Stored(path) => match super::regressions::stored_run_name(path) {
                 Some(name) => format!("cargo xtask sim --scenario {name}"),
                 None => format!("cargo xtask sim --configuration {}", path.display()),
             },
@@ -106,7 +106,7 @@ pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, ErrorM
     let mut stopwatch = Stopwatch::start(child.id());
     let mut ended = None;
     let mut memory_mib = 0;
-    while stopwatch.elapsed_without_cpu_wait() < RUN_TIMEOUT + REPORT_TIME_MAX && ended.is_none() {
+    while stopwatch.elapsed_without_cpu_wait() < RUN_TIMEOUT + HANG_REPORT_TIMEOUT && ended.is_none() {
         ended = child
             .try_wait()
             .map_err(|why| format!("cannot wait for a run: {why}"))?;
@@ -131,7 +131,7 @@ pub fn run(what: &RunSource<'_>, how: &RunOptions<'_>) -> Result<Summary, ErrorM
             || {
                 format!(
                     "did not end within {} s",
-                    (RUN_TIMEOUT + REPORT_TIME_MAX).as_secs()
+                    (RUN_TIMEOUT + HANG_REPORT_TIMEOUT).as_secs()
                 )
             },
             |status| format!("ended with {status} and no result"),

@@ -6,11 +6,11 @@ use super::{ErrorMessage, child, regressions, swarm};
 use crate::planted::{PLANTED_BUGS, PlantedBug};
 use crate::summary::Summary;
 
-/// The number of bugs that [`pick_bugs`] chooses. It chooses only bugs that are caught within
-/// [`SEEDS_PER_PICKED_BUG_MAX`] seeds, because catching a rarer bug can take longer than all other
-/// tests together.
-const PICKED_BUG_COUNT: usize = 3;
-const SEEDS_PER_PICKED_BUG_MAX: u64 = 100;
+/// The number of bugs that [`sample_quickly_caught_bugs`] chooses. It chooses only bugs that are
+/// caught within [`SEEDS_TO_CATCH_SAMPLED_BUG_MAX`] seeds, because catching a rarer bug can take
+/// longer than all other tests together.
+const SAMPLED_BUG_COUNT: usize = 3;
+const SEEDS_TO_CATCH_SAMPLED_BUG_MAX: u64 = 100;
 
 /// The result for one planted bug.
 #[derive(Debug, Clone)]
@@ -26,13 +26,13 @@ pub struct PlantedBugResult {
 }
 
 /// The names of a few bugs that are caught within few seeds. `number` selects which ones.
-pub fn pick_bugs(number: u64) -> Vec<String> {
+pub fn sample_quickly_caught_bugs(number: u64) -> Vec<String> {
     let quick: Vec<_> = PLANTED_BUGS
         .iter()
-        .filter(|bug| bug.within <= SEEDS_PER_PICKED_BUG_MAX)
+        .filter(|bug| bug.within <= SEEDS_TO_CATCH_SAMPLED_BUG_MAX)
         .collect();
     let first = (number % quick.len() as u64) as usize;
-    let picked = quick.iter().cycle().skip(first).take(PICKED_BUG_COUNT);
+    let picked = quick.iter().cycle().skip(first).take(SAMPLED_BUG_COUNT);
     picked.map(|bug| bug.name.to_owned()).collect()
 }
 
@@ -56,7 +56,7 @@ pub fn detect_bugs(names: &[String], first: u64) -> Result<Vec<PlantedBugResult>
 
 fn detect_bug(bug: &PlantedBug, first: u64) -> Result<PlantedBugResult, ErrorMessage> {
     let end = first.saturating_add(bug.within);
-    let scenario = bug.scenario.map(regressions::path_of);
+    let scenario = bug.scenario.map(regressions::stored_run_path);
     let mut from = first;
     let mut found = None;
     while found.is_none() && from < end {
@@ -88,14 +88,14 @@ fn detect_bug(bug: &PlantedBug, first: u64) -> Result<PlantedBugResult, ErrorMes
         name: bug.name,
         within: bug.within,
         seeds: found.as_ref().map(|run| run.seed - first + 1),
-        by: found.map_or_else(String::new, |run| reporting_judges(&run)),
+        by: found.map_or_else(String::new, |run| judges_reporting_violations(&run)),
     };
     println!("{}", catch.table_row());
     Ok(catch)
 }
 
 /// The judges that reported violations, each once, in the order of their reports.
-fn reporting_judges(run: &Summary) -> String {
+fn judges_reporting_violations(run: &Summary) -> String {
     let mut names: Vec<&str> = Vec::new();
     for violation in &run.violations {
         if !names.contains(&violation.judge.as_str()) {

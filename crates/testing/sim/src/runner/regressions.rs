@@ -55,12 +55,12 @@ pub fn stored_run_paths() -> Result<Vec<PathBuf>, ErrorMessage> {
 }
 
 /// The file of the stored run with this name.
-pub fn path_of(name: &str) -> PathBuf {
+pub fn stored_run_path(name: &str) -> PathBuf {
     regressions_dir().join(format!("{name}.toml"))
 }
 
 /// The name of the stored run in this file, or `None` if it is not in `regressions/`.
-pub fn name_of(path: &Path) -> Option<String> {
+pub fn stored_run_name(path: &Path) -> Option<String> {
     let name = path.file_stem()?.to_str()?;
     (path.parent()? == regressions_dir()).then(|| name.to_owned())
 }

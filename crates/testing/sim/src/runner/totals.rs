@@ -110,11 +110,11 @@ impl Totals {
     }
 
     /// The fraction of correctness checks that reached their search limit without a result.
-    pub fn undecided_check_fraction(&self) -> f64 {
+    pub fn inconclusive_check_fraction(&self) -> f64 {
         self.undecided as f64 / (self.checked + self.undecided).max(1) as f64
     }
 
-    fn rate_per_real_minute(&self, count: u64) -> f64 {
+    fn rate_per_wall_clock_minute(&self, count: u64) -> f64 {
         let minutes = Duration::from_millis(self.wall_ms).as_secs_f64() / 60.0;
         if minutes > 0.0 {
             count as f64 / minutes
@@ -157,7 +157,7 @@ impl fmt::Display for Totals {
                 name,
                 format!(
                     "{count}, {:.0} per minute of real time",
-                    self.rate_per_real_minute(count)
+                    self.rate_per_wall_clock_minute(count)
                 ),
             )?;
         }
@@ -193,7 +193,7 @@ impl fmt::Display for Totals {
             format!(
                 "{} ({:.4} %)",
                 self.undecided,
-                self.undecided_check_fraction() * 100.0
+                self.inconclusive_check_fraction() * 100.0
             ),
         )?;
         row("failed", format!("{} {:?}", self.failed.len(), self.failed))

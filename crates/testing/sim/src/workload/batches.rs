@@ -20,7 +20,7 @@ impl Worker {
         let via = self.choose_route();
         let done = self.caller.batch_change(&changes, &via).await;
         if self.dice.percent_chance(30) && changes.len() > 1 {
-            let via = self.any_node_route();
+            let via = self.route_to_random_node();
             self.caller.batch_change(&changes[1..], &via).await;
         }
         done

@@ -7,7 +7,7 @@
 //! was answered. These calls use a plain stub of the same service, and each attempt is recorded as
 //! its own operation.
 //!
-//! No call may hang: a client that is still busy [`HANG_GRACE_PERIOD`] after its deadline is a
+//! No call may hang: a client that is still busy [`DEADLINE_OVERRUN_MAX`] after its deadline is a
 //! violation.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ use super::request::{Message, Mutation};
 use crate::history::{Consistency, Outcome, Output, Reason};
 
 /// How long after its deadline a call may end.
-pub(super) const HANG_GRACE_PERIOD: Duration = Duration::from_secs(5);
+pub(super) const DEADLINE_OVERRUN_MAX: Duration = Duration::from_secs(5);
 
 type AccountStub = AccountServiceClient<Channel>;
 
@@ -52,7 +52,7 @@ pub(super) struct Caller {
     pub(super) recorder: Recorder,
     pub(super) pool: AccountPool,
     pub(super) deadline: Duration,
-    /// See [`was_answered`](Self::was_answered).
+    /// See [`was_last_call_answered`](Self::was_last_call_answered).
     answered: Arc<AtomicBool>,
     /// Stubs by address.
     services: Arc<Mutex<BTreeMap<String, AccountStub>>>,
@@ -79,7 +79,7 @@ impl Freshness {
         Freshness {
             recorded: Consistency::Stale { max_ms },
             asked: Some(v1::Consistency {
-                mode: Some(stale(max_ms)),
+                mode: Some(stale_read_mode(max_ms)),
                 ..v1::Consistency::default()
             }),
         }
@@ -93,14 +93,14 @@ impl Freshness {
                 position: token.position,
             },
             asked: Some(v1::Consistency {
-                mode: Some(stale(None)),
+                mode: Some(stale_read_mode(None)),
                 at_least_token: token.bytes.clone().into(),
             }),
         }
     }
 }
 
-fn stale(max_ms: Option<u64>) -> v1::consistency::Mode {
+fn stale_read_mode(max_ms: Option<u64>) -> v1::consistency::Mode {
     let max_staleness = max_ms.map(convert::duration);
     v1::consistency::Mode::Stale(v1::StaleRead { max_staleness })
 }
@@ -141,7 +141,7 @@ mod reads;
 pub(super) use self::reads::ListOrder;
 
 /// Whether the client with this number sends its calls in batches.
-fn sends_batches(number: u32) -> bool {
+fn client_batches_calls(number: u32) -> bool {
     number % 3 == 1
 }
 
@@ -166,7 +166,7 @@ impl Caller {
         let client = Client::connect_near(config, near).map_err(|error| error.to_string())?;
         Ok(Caller {
             number,
-            client: if sends_batches(number) {
+            client: if client_batches_calls(number) {
                 client.gathering()
             } else {
                 client.without_gathering()
@@ -213,7 +213,7 @@ impl Caller {
 
     /// Resends the request ID of a successful mutation with different content, which the service
     /// must refuse. The call must have no effect, so it is not recorded in the history.
-    pub(super) async fn reuse_request_id(&self, mutation: &Mutation, via: &Route) {
+    pub(super) async fn check_reused_request_id_is_refused(&self, mutation: &Mutation, via: &Route) {
         let (id, account) = (mutation.request_id, mutation.account.clone());
         let other = Mutation::update(id, account, format!("reused-{id}"), None);
         let Message::Update(message) = other.message else {
@@ -275,7 +275,7 @@ impl Caller {
 
     /// Whether the last call was answered. An unknown outcome does not count as an answer, nor does
     /// a general refusal such as overload or no leader.
-    pub(super) fn was_answered(&self) -> bool {
+    pub(super) fn was_last_call_answered(&self) -> bool {
         self.answered.load(Ordering::Relaxed)
     }
 
@@ -289,7 +289,7 @@ impl Caller {
         &self,
         call: impl Future<Output = Result<R, ClientError>>,
     ) -> Result<R, ClientError> {
-        let limit = self.deadline + HANG_GRACE_PERIOD;
+        let limit = self.deadline + DEADLINE_OVERRUN_MAX;
         match tokio::time::timeout(limit, call).await {
             Ok(answer) => answer,
             Err(_) => {

@@ -30,7 +30,7 @@ const RNG_STREAM: u64 = 900;
 /// The pause after an error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A restarted consumer usually resumes after a random one of this many most recent messages.
-const RECENT_MESSAGE_COUNT: usize = 5;
+const RESUME_WINDOW_MESSAGES: usize = 5;
 
 /// A change-feed consumer. It keeps its messages and cursors in the recorder.
 pub(super) struct Consumer {
@@ -61,7 +61,7 @@ pub async fn catch_up(
         .collect();
     let work = cluster.operators_machine().spawn(async move {
         for mut consumer in consumers {
-            let stored = consumer.recorder.message_positions_of(consumer.number);
+            let stored = consumer.recorder.feed_positions_of_consumer(consumer.number);
             for start in [stored.last(), stored.first()] {
                 let start = start.map_or(FeedStart::Snapshot, |message| FeedStart::After(*message));
                 let following = Box::pin(consumer.follow_feed(start, Some(newest.as_str())));
@@ -103,7 +103,7 @@ impl Consumer {
             if left.is_zero() {
                 return Vec::new();
             }
-            let start = self.choose_start();
+            let start = self.choose_feed_start();
             let life = Duration::from_millis(self.dice.between(100, 8_000)).min(left);
             // `follow_feed` never returns here. The timeout simulates a crash of the consumer.
             let _ = timeout(life, Box::pin(self.follow_feed(start, None))).await;
@@ -111,10 +111,10 @@ impl Consumer {
         }
     }
 
-    fn choose_start(&mut self) -> FeedStart {
-        let stored = self.recorder.message_positions_of(self.number);
+    fn choose_feed_start(&mut self) -> FeedStart {
+        let stored = self.recorder.feed_positions_of_consumer(self.number);
         let recent = if self.dice.percent_chance(80) {
-            RECENT_MESSAGE_COUNT
+            RESUME_WINDOW_MESSAGES
         } else {
             stored.len()
         };

@@ -52,7 +52,7 @@ impl Dice {
     }
 
     /// Ten random bytes, for an id.
-    pub(crate) fn id_bytes(&mut self) -> [u8; 10] {
+    pub(crate) fn random_id_bytes(&mut self) -> [u8; 10] {
         let (a, b) = (self.0.next_u64().to_be_bytes(), self.0.next_u64().to_be_bytes());
         let mut bytes = [0; 10];
         bytes[..8].copy_from_slice(&a);

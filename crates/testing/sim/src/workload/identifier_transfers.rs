@@ -156,7 +156,7 @@ impl Caller {
                     add: Some(identifier.clone()),
                     remove: Some(identifier),
                 };
-                outcomes_for_both_accounts(failed_mutation_outcome(&error, &[edit]))
+                split_outcome_by_account(failed_mutation_outcome(&error, &[edit]))
             }
         };
         self.recorder.end_call(loss, lost);
@@ -272,7 +272,7 @@ impl Caller {
 
 /// Splits the outcome of a failed identifier move or merge into one outcome for the source account
 /// and one for the target account. Each refusal reason concerns only one of them.
-pub(super) fn outcomes_for_both_accounts(outcome: Outcome) -> (Outcome, Outcome) {
+pub(super) fn split_outcome_by_account(outcome: Outcome) -> (Outcome, Outcome) {
     let other = |reason: &str| Outcome::DefinitelyNot(Reason::Other(reason.to_owned()));
     match outcome {
         Outcome::DefinitelyNot(Reason::IdentifierNotFound { .. }) => (outcome, other("IDENTIFIER_NOT_FOUND")),

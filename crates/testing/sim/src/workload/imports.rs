@@ -13,7 +13,7 @@ use holdfast_wire::convert::time;
 use parking_lot::Mutex;
 use tokio::time::sleep;
 
-use super::call::{Caller, HANG_GRACE_PERIOD};
+use super::call::{Caller, DEADLINE_OVERRUN_MAX};
 use super::convert;
 use super::record::CallId;
 use super::request::{self, REALM, TypedIdentifier};
@@ -143,7 +143,7 @@ async fn run_import_stream(
     options.patience = caller.deadline;
     // Allow for one more `stall_timeout`, because the last attempt can begin just before
     // `options.patience` runs out.
-    let limit = options.patience + options.stall_timeout + HANG_GRACE_PERIOD;
+    let limit = options.patience + options.stall_timeout + DEADLINE_OVERRUN_MAX;
     let source = item_stream(caller.clone(), batch.clone(), Arc::clone(&open), pace);
     let mut import = caller.client.import_accounts(options, source);
     if batch.restore {
@@ -160,7 +160,7 @@ async fn run_import_stream(
                 results += 1;
                 let call = lock(&open).calls.remove(&result.index);
                 match call {
-                    Some(call) => caller.recorder.end_call(call, item_outcome(&result)),
+                    Some(call) => caller.recorder.end_call(call, outcome_of_import_item(&result)),
                     None => caller.recorder.record_violation(format!(
                         "import {} returned a result for item {}, which has no open call",
                         batch.import, result.index
@@ -214,7 +214,7 @@ fn item_stream(
             }
             v1::ImportItem {
                 index: item.index,
-                account: Some(item_account(mode, &item)),
+                account: Some(account_of_import_item(mode, &item)),
                 account_id: item.account,
                 ..v1::ImportItem::default()
             }
@@ -223,7 +223,7 @@ fn item_stream(
 }
 
 /// The item's account, pending deletion if the item says so.
-fn item_account(mode: ImportMode, item: &Item) -> v1::Account {
+fn account_of_import_item(mode: ImportMode, item: &Item) -> v1::Account {
     if mode == ImportMode::Patch {
         return request::account_for_patch_import(&item.fingerprint, &item.identifiers);
     }
@@ -240,7 +240,7 @@ fn item_account(mode: ImportMode, item: &Item) -> v1::Account {
 }
 
 /// The outcome of an item. The service reports only final results, so it is never unknown.
-fn item_outcome(result: &v1::ImportItemResult) -> Outcome {
+fn outcome_of_import_item(result: &v1::ImportItemResult) -> Outcome {
     let action = match result.action() {
         v1::ImportAction::Created => ImportAction::Created,
         v1::ImportAction::Updated => ImportAction::Updated,

@@ -28,16 +28,16 @@ use crate::cluster::Cluster;
 use crate::config::Configuration;
 use crate::history::{
     AccountIndex, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent, Precondition,
-    REALM_ITEMS_INDEX,
+    REALM_PSEUDO_ACCOUNT,
 };
 
 /// The id of this module's random number stream, which keeps its choices independent of other
 /// modules.
 const RNG_STREAM: u64 = 600;
 /// The number of steps that each client takes with one pair of accounts. Only the steps after
-/// `STEPS_WITHOUT_PURGE` may purge an account.
+/// `STEPS_BEFORE_PURGE_ALLOWED` may purge an account.
 const STEPS_PER_ACCOUNT_PAIR: u64 = 60;
-const STEPS_WITHOUT_PURGE: u64 = 48;
+const STEPS_BEFORE_PURGE_ALLOWED: u64 = 48;
 /// The pause before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 
@@ -71,8 +71,8 @@ pub(super) fn run(
     let cluster = Arc::clone(cluster);
     async move {
         futures::join!(
-            Box::pin(first.run_account_pairs(&cluster)),
-            Box::pin(second.run_account_pairs(&cluster)),
+            Box::pin(first.run_steps_on_new_account_pairs(&cluster)),
+            Box::pin(second.run_steps_on_new_account_pairs(&cluster)),
             Box::pin(third.create_and_delete_realm_repeatedly(&cluster))
         );
         Vec::new()
@@ -142,7 +142,7 @@ fn record_call(
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How long before and after its expiry an item is looked up. The time is long enough for one write
 /// to complete, but too short for writes to invalidate every cached lookup.
-const EXPIRY_LOOKUP_OFFSET: Duration = Duration::from_millis(80);
+const LOOKUP_MARGIN_AROUND_EXPIRY: Duration = Duration::from_millis(80);
 
 /// A client that reads and writes the items of a pair of accounts.
 #[derive(Clone)]
@@ -158,7 +158,7 @@ struct ItemClient {
 }
 
 impl ItemClient {
-    async fn run_account_pairs(mut self, cluster: &Cluster) {
+    async fn run_steps_on_new_account_pairs(mut self, cluster: &Cluster) {
         while Instant::now() < self.until {
             self.pair.number += 1;
             self.pair.client = cluster.operators_client();
@@ -183,7 +183,7 @@ impl ItemClient {
             match self.dice.below(25) {
                 20 => Box::pin(self.read_realm_items()).await,
                 21.. => {
-                    let call = self.draw_realm_change(side);
+                    let call = self.draw_realm_item_change(side);
                     Box::pin(self.send_changes(&[call])).await?;
                 }
                 0..=5 => Box::pin(self.read_random_items(side)).await,
@@ -210,7 +210,7 @@ impl ItemClient {
             ttl_ms,
         };
         match self.dice.below(52) {
-            _ if step >= STEPS_WITHOUT_PURGE && self.dice.percent_chance(20) => ItemCall::Purge(side),
+            _ if step >= STEPS_BEFORE_PURGE_ALLOWED && self.dice.percent_chance(20) => ItemCall::Purge(side),
             0..=12 => {
                 let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
                 ItemCall::Put(alone(self, Some(value), ttl_ms))
@@ -247,8 +247,8 @@ impl ItemClient {
 
     /// Draws a change of the realm's own items. It never deletes the whole collection, because all
     /// pairs of accounts share that collection.
-    fn draw_realm_change(&mut self, side: AccountIndex) -> ItemCall {
-        let place = self.draw_item(REALM_ITEMS_INDEX, &[Collection::Unowned]);
+    fn draw_realm_item_change(&mut self, side: AccountIndex) -> ItemCall {
+        let place = self.draw_item(REALM_PSEUDO_ACCOUNT, &[Collection::Unowned]);
         match self.dice.below(10) {
             0..=3 => {
                 let (value, ttl_ms) = (self.unique_value(), self.draw_ttl_ms(place));
@@ -273,9 +273,9 @@ impl ItemClient {
     async fn read_realm_items(&mut self) {
         let (invoked, place) = (
             now_ns(),
-            self.draw_item(REALM_ITEMS_INDEX, &[Collection::Unowned]),
+            self.draw_item(REALM_PSEUDO_ACCOUNT, &[Collection::Unowned]),
         );
-        let answer = calls::definite_answer(self.pair.get(place).await);
+        let answer = calls::answer_if_outcome_known(self.pair.get(place).await);
         self.record_read(invoked, ItemCall::Read(None, vec![place]), answer);
         self.list_items(place).await;
     }
@@ -426,7 +426,7 @@ impl ItemClient {
             }
             7 => {
                 let place = ItemAddress(side, Collection::DisplayName, 0);
-                let Some(answer) = self.pair.display_name(place).await else {
+                let Some(answer) = self.pair.read_display_name_as_item(place).await else {
                     return;
                 };
                 (ItemCall::Read(Some(side), vec![place]), Ok(answer))
@@ -437,7 +437,7 @@ impl ItemClient {
             }
             _ => return self.list_items(place).await,
         };
-        self.record_read(invoked, call, calls::definite_answer(result));
+        self.record_read(invoked, call, calls::answer_if_outcome_known(result));
     }
 
     /// Puts an item with a unique key, and looks it up. This tests the lookup cache, because other
@@ -463,12 +463,12 @@ impl ItemClient {
                 _ => None,
             };
             let call = ItemCall::Read(None, vec![place, place.in_other_account()]);
-            self.record_read(invoked, call, calls::definite_answer(result));
+            self.record_read(invoked, call, calls::answer_if_outcome_known(result));
             let now = Duration::from_nanos(now_ns());
             match expire_ms.and_then(|time| Duration::from_millis(time).checked_sub(now)) {
-                Some(left) if left < EXPIRY_LOOKUP_OFFSET => sleep(left + EXPIRY_LOOKUP_OFFSET).await,
+                Some(left) if left < LOOKUP_MARGIN_AROUND_EXPIRY => sleep(left + LOOKUP_MARGIN_AROUND_EXPIRY).await,
                 Some(left) if left < EXPIRY_WAIT_MAX => {
-                    sleep(left.saturating_sub(EXPIRY_LOOKUP_OFFSET / 2)).await
+                    sleep(left.saturating_sub(LOOKUP_MARGIN_AROUND_EXPIRY / 2)).await
                 }
                 _ => return,
             }
@@ -478,7 +478,7 @@ impl ItemClient {
     /// Lists the given item's collection, or all collections. Each page is recorded as a read of
     /// all keys in its range.
     async fn list_items(&mut self, ItemAddress(side, collection, _): ItemAddress) {
-        let collection = (side == REALM_ITEMS_INDEX || self.dice.percent_chance(60)).then_some(collection);
+        let collection = (side == REALM_PSEUDO_ACCOUNT || self.dice.percent_chance(60)).then_some(collection);
         // A list across all collections supports no key prefix, no start key and no descending
         // order.
         let [has_prefix, has_start, descending] =
@@ -501,7 +501,7 @@ impl ItemClient {
                 .pair
                 .list_page((side, collection, prefix), (start, descending), size, &mut token)
                 .await;
-            let answer = calls::definite_answer(page);
+            let answer = calls::answer_if_outcome_known(page);
             let last = match &answer {
                 Some(ItemAnswer::Items(items)) if !token.is_empty() => match items.get(size - 1) {
                     Some((last, _)) => Some(*last),

@@ -79,7 +79,7 @@ pub(super) fn run(
             }
             let pair = Arc::new(AccountPair {
                 number,
-                first_step: totp_step() - 2 * STEPS_PER_ACCOUNT_PAIR,
+                first_step: current_totp_step() - 2 * STEPS_PER_ACCOUNT_PAIR,
                 is_restricted: AtomicBool::new(false),
                 may_end_realm: !configuration.may_duplicate_requests(),
                 codes: Mutex::default(),
@@ -118,14 +118,14 @@ async fn declare_device_collection(
         sessions::add_collection(&client, devices::DEVICE_COLLECTION, devices::collection_rules())
             .await
             .is_ok();
-    if is_declared && !configuration.gets_all_features() {
+    if is_declared && !configuration.eventually_enables_all_features() {
         recorder.record_violation("eviction was declared before the upgrade was final".into());
     }
     is_declared
 }
 
 /// The current TOTP time step.
-fn totp_step() -> u64 {
+fn current_totp_step() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.map_or(0, |now| now.as_secs() / 30)
 }
@@ -302,7 +302,7 @@ impl LoginClient {
         let invoked = trace::now();
         let answer = self.client.undo_merge(undo, &self.options).await;
         for side in [0, 1] {
-            self.record_session_ending(side, invoked, "undone merge", &answer);
+            self.record_session_ending_call(side, invoked, "undone merge", &answer);
         }
         if let Ok(answer) = answer {
             let account = answer.account.filter(|now| now.revision == answer.revision)?;
@@ -322,13 +322,13 @@ impl LoginClient {
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await;
-        self.record_session_ending(1, invoked, "merge", &answer);
+        self.record_session_ending_call(1, invoked, "merge", &answer);
         if answer.is_err() {
-            self.record_session_ending(0, invoked, "merge with a ban", &answer);
+            self.record_session_ending_call(0, invoked, "merge with a ban", &answer);
         }
         let answer = answer.ok()?;
         let account = answer.account.filter(|now| now.revision == answer.revision);
-        self.record_ban_from_merge(invoked, account.as_ref().map(|now| &now.restrictions[..]));
+        self.record_if_merge_ended_sessions(invoked, account.as_ref().map(|now| &now.restrictions[..]));
         let merged = LoginFact::Merged {
             other: self.pair.account_id(1),
             restrictions: restriction_end_times(&account?.restrictions),

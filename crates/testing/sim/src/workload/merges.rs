@@ -5,10 +5,10 @@ use holdfast_types::RequestId;
 
 use super::call::{Caller, Freshness, Route};
 use super::convert::failed_mutation_outcome;
-use super::identifier_transfers::outcomes_for_both_accounts;
+use super::identifier_transfers::split_outcome_by_account;
 use super::request::{Mutation, TypedIdentifier, account_name, context_with_reason, request_id};
 use super::worker::{Worker, is_found};
-use crate::history::{Input, Outcome, is_restricting_fingerprint};
+use crate::history::{Input, Outcome, fingerprint_implies_restriction};
 
 impl Worker {
     /// Creates two accounts with an identifier each, and merges them. The request is sent twice. No
@@ -37,7 +37,7 @@ impl Worker {
         // Skip display names that also restrict the account. A merge would move the restriction to
         // the surviving account. Its fields would then come from two requests, which the checks
         // report as a violation.
-        while is_restricting_fingerprint(&fingerprint) {
+        while fingerprint_implies_restriction(&fingerprint) {
             fingerprint = recorder.next_fingerprint(self.caller.number);
         }
         let account = format!("{kind}-{fingerprint}");
@@ -81,7 +81,7 @@ impl Caller {
                 Outcome::Unknown,
                 self.change_outcome(gain, answer.account, answer.revision, &answer.consistency_token),
             ),
-            Err(error) => outcomes_for_both_accounts(failed_mutation_outcome(&error, &[])),
+            Err(error) => split_outcome_by_account(failed_mutation_outcome(&error, &[])),
         };
         self.recorder.end_call(loss, lost);
         is_found(&self.finish_call(gain, Some(survivor), gained))

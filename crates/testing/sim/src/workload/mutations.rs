@@ -11,7 +11,7 @@ use crate::history::{Outcome, Output, State};
 
 /// A client waits for the end of the deletion grace period only if that period is at most this
 /// long.
-const DELETION_GRACE_WAIT_MS_MAX: u64 = 2_000;
+const AWAITED_DELETION_GRACE_MS_MAX: u64 = 2_000;
 
 impl Worker {
     /// Creates an account with identifiers that other clients want too. Sometimes the account
@@ -70,7 +70,7 @@ impl Worker {
         let mutation = self.delete_mutation(account.clone(), 0);
         let done = self.send(&mutation).await;
         let grace_ms = self.rules.deletion_grace_ms;
-        if done && (1..=DELETION_GRACE_WAIT_MS_MAX).contains(&grace_ms) && self.dice.percent_chance(40) {
+        if done && (1..=AWAITED_DELETION_GRACE_MS_MAX).contains(&grace_ms) && self.dice.percent_chance(40) {
             let early_ms = self.dice.between(0, 80).min(grace_ms);
             sleep(Duration::from_millis(grace_ms - early_ms)).await;
             let id = request_id(&mut self.dice, 0);

@@ -17,7 +17,7 @@ use crate::history::{AccountView, Output, Reason, State};
 const CONSISTENCY_TOKENS_MAX: usize = 32;
 /// The maximum number of pool entries that are tried when searching for an account in a certain
 /// state.
-const SEARCH_ATTEMPTS_MAX: usize = 24;
+const FIND_ACCOUNT_ATTEMPTS_MAX: usize = 24;
 
 /// The accounts, identifiers and consistency tokens that all clients share.
 #[derive(Debug, Clone)]
@@ -106,7 +106,7 @@ impl AccountPool {
         wanted: impl Fn(Option<&AccountView>) -> bool,
     ) -> Option<String> {
         let inner = self.lock();
-        (0..SEARCH_ATTEMPTS_MAX).find_map(|_| {
+        (0..FIND_ACCOUNT_ATTEMPTS_MAX).find_map(|_| {
             let at = inner.draw_index(dice, hot_share);
             let entry = &inner.entries[at];
             wanted(entry.seen.as_ref()).then(|| inner.account_id(at, entry.generation))

@@ -18,7 +18,7 @@ impl Worker {
     /// Reads an account from any node, with a short deadline.
     pub(super) async fn read_with_short_deadline(&mut self) {
         let account = self.random_account();
-        let via = self.any_node_route();
+        let via = self.route_to_random_node();
         let usual = self.caller.deadline;
         self.caller.deadline = Duration::from_millis(self.dice.between(100, 400)).min(usual);
         let fresh = match self.dice.below(5) {
@@ -59,7 +59,7 @@ impl Worker {
             2 => Some(self.dice.between(1, 500)),
             _ => Some(self.dice.between(500, 5_000)),
         };
-        let via = self.any_node_route();
+        let via = self.route_to_random_node();
         let outcome = self.random_read(None, &Freshness::stale(bound), &via).await;
         is_found(&outcome)
     }
@@ -71,7 +71,7 @@ impl Worker {
             // one.
             return self.get().await;
         };
-        let via = self.any_node_route();
+        let via = self.route_to_random_node();
         let fresh = Freshness::at_least(&token);
         let account = token.account.filter(|_| self.dice.percent_chance(70));
         let outcome = self.random_read(account, &fresh, &via).await;

@@ -8,7 +8,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::retries::DeferredRetry;
 use super::trace_text;
 use crate::history::{
-    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTING_SUFFIX,
+    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTION_FINGERPRINT_SUFFIX,
     SessionEvent,
 };
 use crate::trace;
@@ -45,7 +45,7 @@ impl Recorder {
 
     /// The history for a run that ends with a panic. `None` if the panic happened while the history
     /// was being changed.
-    pub(crate) fn try_history(&self) -> Option<History> {
+    pub(crate) fn history_if_unlocked(&self) -> Option<History> {
         self.0.try_lock().map(|inner| inner.history.clone())
     }
 
@@ -146,7 +146,7 @@ impl Recorder {
     }
 
     /// The history indexes of all change-feed messages that a consumer has received.
-    pub(super) fn message_positions_of(&self, consumer: u32) -> Vec<usize> {
+    pub(super) fn feed_positions_of_consumer(&self, consumer: u32) -> Vec<usize> {
         let inner = self.lock();
         let feed = inner.history.feed.iter().enumerate();
         feed.filter(|(_, message)| message.consumer == consumer)
@@ -171,7 +171,7 @@ impl Recorder {
         let mut inner = self.lock();
         inner.fingerprints += 1;
         let restricting = if inner.fingerprints.is_multiple_of(3) {
-            RESTRICTING_SUFFIX
+            RESTRICTION_FINGERPRINT_SUFFIX
         } else {
             ""
         };

@@ -8,7 +8,7 @@ use holdfast_types::{Millis, RequestId};
 
 use super::convert::IdentifierEdit;
 use super::dice::Dice;
-use crate::history::{Input, SUPPORT_RESTRICTION_CODE, is_restricting_fingerprint};
+use crate::history::{Input, SUPPORT_RESTRICTION_CODE, fingerprint_implies_restriction};
 
 /// The name of the label and of the attribute that hold a request's fingerprint (a string that no
 /// other request writes).
@@ -29,13 +29,13 @@ pub(crate) fn request_id(dice: &mut Dice, age_ms: u64) -> RequestId {
     let now_ms = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)
         .map_or(0, |elapsed| elapsed.as_millis() as u64);
-    RequestId::from_parts(Millis(now_ms.saturating_sub(age_ms)), dice.id_bytes())
+    RequestId::from_parts(Millis(now_ms.saturating_sub(age_ms)), dice.random_id_bytes())
 }
 
 /// A request id whose timestamp is further in the future than the allowed clock skew.
 pub(super) fn future_request_id(dice: &mut Dice, ahead_ms: u64) -> RequestId {
     let birth = request_id(dice, 0).birth();
-    RequestId::from_parts(birth.plus(CLOCK_SKEW_MS_MAX + ahead_ms), dice.id_bytes())
+    RequestId::from_parts(birth.plus(CLOCK_SKEW_MS_MAX + ahead_ms), dice.random_id_bytes())
 }
 
 /// An identifier as a user types it.
@@ -100,7 +100,7 @@ fn fingerprinted_account(fingerprint: &str) -> v1::Account {
         display_name: fingerprint.to_owned(),
         labels: BTreeMap::from([label]),
         attributes: attributes(fingerprint),
-        restrictions: is_restricting_fingerprint(fingerprint)
+        restrictions: fingerprint_implies_restriction(fingerprint)
             .then_some(restriction)
             .into_iter()
             .collect(),
@@ -437,7 +437,7 @@ mod tests {
             free.restrictions.clear();
             assert_eq!(
                 fingerprint_of(&free).is_none(),
-                is_restricting_fingerprint(fingerprint)
+                fingerprint_implies_restriction(fingerprint)
             );
         }
         let mut tombstone = v1::Account::default();

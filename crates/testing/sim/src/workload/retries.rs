@@ -25,14 +25,14 @@ impl DeferredRetry {
 
 impl Worker {
     /// Sends one request to several nodes at once, like middleware that retries too eagerly.
-    pub(super) async fn retry_storm(&mut self) -> bool {
+    pub(super) async fn send_concurrent_duplicates(&mut self) -> bool {
         let mutation = self.random_mutation(0).await;
         let mut copies = Vec::new();
         for copy in 0..self.dice.between(3, 8) {
             let via = if copy == 0 {
                 Route::Client
             } else {
-                self.any_node_route()
+                self.route_to_random_node()
             };
             let delay = Duration::from_millis(match self.dice.below(3) {
                 0 => 0,
@@ -75,8 +75,8 @@ impl Worker {
         let mutation = self.random_mutation(age_ms).await;
         let done = self.send(&mutation).await;
         if done && self.dice.percent_chance(30) {
-            let via = self.any_node_route();
-            self.caller.reuse_request_id(&mutation, &via).await;
+            let via = self.route_to_random_node();
+            self.caller.check_reused_request_id_is_refused(&mutation, &via).await;
         }
         for _ in 0..self.dice.between(1, 3) {
             let after_ms = self.dice.between(100, 12_000);

@@ -19,11 +19,11 @@ use crate::config::Configuration;
 /// modules.
 const RNG_STREAM: u64 = 800;
 /// The name of the caller whose role the test changes.
-const TESTED_CALLER: &str = "gated";
+const CALLER_WITH_CHANGING_ROLE: &str = "gated";
 /// An account that does not exist, so the calls change nothing.
 const ABSENT_ACCOUNT: &str = "absent";
 /// The maximum number of calls between two role changes.
-const CALLS_PER_ROLE_MAX: u64 = 6;
+const CALLS_BETWEEN_ROLE_CHANGES_MAX: u64 = 6;
 /// The deadline of each call that changes the role.
 const ROLE_CHANGE_DEADLINE: Duration = Duration::from_secs(3);
 /// The pause after a failed role change.
@@ -95,12 +95,13 @@ impl RoleWorkload {
         let mut may = false;
         while Instant::now() < until {
             may = !may;
-            // `Login` allows both calls that `failure_reason` makes, and `Pipeline` allows neither.
+            // `Login` allows both calls that `refusal_of_call_on_absent_account` makes, and
+            // `Pipeline` allows neither.
             let role = if may { v1::Role::Login } else { v1::Role::Pipeline };
             if !self.assign_role(role, until).await {
                 break;
             }
-            for _ in 0..self.dice.between(1, CALLS_PER_ROLE_MAX) {
+            for _ in 0..self.dice.between(1, CALLS_BETWEEN_ROLE_CHANGES_MAX) {
                 self.check_access(may).await;
                 sleep(Duration::from_millis(self.dice.between(1, 100))).await;
             }
@@ -111,7 +112,7 @@ impl RoleWorkload {
     /// Replaces the caller's roles by `role`. Returns `false` if time runs out.
     async fn assign_role(&self, role: v1::Role, until: Instant) -> bool {
         let options = CallOptions::deadline(ROLE_CHANGE_DEADLINE);
-        let wanted = [rule(TESTED_CALLER, &[role])];
+        let wanted = [rule(CALLER_WITH_CHANGING_ROLE, &[role])];
         while Instant::now() < until {
             // An attempt with an unknown outcome is safe to retry, because each attempt reads the
             // rules first.
@@ -136,13 +137,13 @@ impl RoleWorkload {
         let config = ClientConfig {
             endpoints: vec![node.client.clone()],
             admin_endpoints: Vec::new(),
-            caller: TESTED_CALLER.to_owned(),
+            caller: CALLER_WITH_CHANGING_ROLE.to_owned(),
             deadline: self.deadline,
             ..ClientConfig::default()
         };
         let reads = self.dice.percent_chance(50);
         let reason = match Client::connect(config) {
-            Ok(client) => Box::pin(failure_reason(&client, reads, self.deadline)).await,
+            Ok(client) => Box::pin(refusal_of_call_on_absent_account(&client, reads, self.deadline)).await,
             Err(error) => error.to_string(),
         };
         // Only this error contradicts the expected role. All other responses, such as a missing
@@ -162,7 +163,7 @@ impl RoleWorkload {
 }
 
 /// Reads or changes an account that does not exist. Returns why the call failed.
-async fn failure_reason(client: &Client, reads: bool, deadline: Duration) -> String {
+async fn refusal_of_call_on_absent_account(client: &Client, reads: bool, deadline: Duration) -> String {
     let options = CallOptions::deadline(deadline);
     let failed = if reads {
         let request = v1::ListCredentialsRequest {

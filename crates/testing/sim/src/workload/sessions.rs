@@ -30,7 +30,7 @@ const SESSION_TTL_MS: u64 = 1_000 * 86_400_000;
 /// Clients choose among this many of an account's newest session stamps and sessions.
 const RECENT_SESSION_COUNT: usize = 3;
 /// The number of newest sessions that are read again after a restore, and at the end of a run.
-const REREAD_SESSIONS_MAX: usize = 100;
+const SESSIONS_TO_REREAD_MAX: usize = 100;
 /// The refusals which say that a session has ended.
 const SESSION_ENDED_REASONS: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
 
@@ -92,9 +92,9 @@ pub(crate) struct SessionClient {
 impl SessionClient {
     /// Takes one random action with the sessions of an account. Returns the new session's key if
     /// the action was a login with a session stamp.
-    pub(crate) async fn random_action(&mut self, id: &str) -> Option<String> {
+    pub(crate) async fn take_random_action(&mut self, id: &str) -> Option<String> {
         if self.dice.percent_chance(50) {
-            Box::pin(self.act_on_device_sessions(id)).await;
+            Box::pin(self.take_random_device_action(id)).await;
         }
         let choice = self.dice.below(21);
         let Some(key) = self.recent_session(id).filter(|_| choice >= 6) else {
@@ -135,10 +135,10 @@ impl SessionClient {
             SessionFact::Created {
                 session: SessionOrStamp::Session(key),
                 ..
-            } if !devices.contains(devices::device_of(&key)) => Some((event.account, key)),
+            } if !devices.contains(devices::device_of_session(&key)) => Some((event.account, key)),
             _ => None,
         });
-        for (id, key) in sessions.take(REREAD_SESSIONS_MAX).collect::<Vec<_>>() {
+        for (id, key) in sessions.take(SESSIONS_TO_REREAD_MAX).collect::<Vec<_>>() {
             Box::pin(self.look_up_session(&id, &key)).await;
         }
     }
@@ -257,7 +257,7 @@ impl SessionClient {
         let (invoked, key, old) = (trace::now(), self.request_id(), SessionOrStamp::Session(old));
         let answer = self.transact(id, vec![removal, session_write(&key, "")]).await;
         self.record_session_or_stamp_use(id, invoked, &old, &answer, &SESSION_ENDED_REASONS);
-        self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
+        self.record_session_ending_call(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         answer
             .ok()
             .map(|()| self.record_session_creation(id, invoked, key, old))
@@ -272,7 +272,7 @@ impl SessionClient {
         let (invoked, session) = (trace::now(), SessionOrStamp::Session(key));
         let answer = self.client.delete_item(request, &self.options).await;
         self.record_session_or_stamp_use(id, invoked, &session, &answer, &SESSION_ENDED_REASONS);
-        self.record_session_ending(id, invoked, "logout", EndScope::Only(session), &answer);
+        self.record_session_ending_call(id, invoked, "logout", EndScope::Only(session), &answer);
         answer.ok().map(drop)
     }
 
@@ -316,7 +316,7 @@ impl SessionClient {
     }
 
     /// Records a call that ends sessions if it succeeds. An empty `id` stands for the realm.
-    pub(super) fn record_session_ending<T>(
+    pub(super) fn record_session_ending_call<T>(
         &self,
         id: &str,
         invoked: u64,
@@ -343,7 +343,7 @@ impl SessionClient {
 
     /// If a change of credentials required the session `kept` to be valid, records whether the
     /// response shows it as valid or ended.
-    pub(super) fn record_required_session<T>(
+    pub(super) fn record_kept_session_validity<T>(
         &self,
         id: &str,
         invoked: u64,

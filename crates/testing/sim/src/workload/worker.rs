@@ -84,7 +84,7 @@ impl Worker {
         while Instant::now() < until && (self.caller.recorder.call_count() as u64) < calls_max {
             if let Some(step) = self.pop_due_step() {
                 self.run_postponed_action(step).await;
-            } else if !self.caller.was_answered() && self.dice.percent_chance(75) {
+            } else if !self.caller.was_last_call_answered() && self.dice.percent_chance(75) {
                 // While the cluster does not answer, retry reads several times before the next
                 // write, as real users do.
                 self.read_with_short_deadline().await;
@@ -136,7 +136,7 @@ impl Worker {
     /// keep asking while others still wait.
     fn choose_deadline(&mut self) {
         let usual_ms = self.workload.deadline_ms;
-        let short = if self.caller.was_answered() { 30 } else { 85 };
+        let short = if self.caller.was_last_call_answered() { 30 } else { 85 };
         let ms = if self.dice.percent_chance(short) {
             self.dice.between(150, 800).min(usual_ms)
         } else {
@@ -188,7 +188,7 @@ impl Worker {
             Action::GetWithToken => self.get_with_token().await,
             Action::List => self.list().await,
             Action::Import => self.import().await,
-            Action::RetryStorm => self.retry_storm().await,
+            Action::RetryStorm => self.send_concurrent_duplicates().await,
             Action::LateDuplicate => self.send_late_duplicate().await,
             Action::Export => self.export().await,
         }
@@ -211,7 +211,7 @@ impl Worker {
             PostponedAction::Again(mutation) => {
                 // Send the retry to any node, because every node must know the outcome of the first
                 // request.
-                let via = self.any_node_route();
+                let via = self.route_to_random_node();
                 self.caller.mutate(&mutation, &via).await;
             }
             PostponedAction::Take { identifier, account } => {
@@ -245,12 +245,12 @@ impl Worker {
         if self.dice.percent_chance(80) {
             Route::Client
         } else {
-            self.any_node_route()
+            self.route_to_random_node()
         }
     }
 
     /// Chooses a route that sends a call to a random node, without retries.
-    pub(super) fn any_node_route(&mut self) -> Route {
+    pub(super) fn route_to_random_node(&mut self) -> Route {
         self.random_node().map_or(Route::Client, Route::Node)
     }
 

@@ -61,7 +61,7 @@ pub enum Step {
 
 /// The reads after a step, in addition to reading everything.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReadChecks {
+pub struct ReadsToCompare {
     /// The column family to read.
     pub family: Family,
     /// The keys to look up, one by one and all at once.
@@ -80,7 +80,7 @@ pub struct Turn {
     /// The operation on the store.
     pub step: Step,
     /// The reads that check the store after the operation.
-    pub reads: ReadChecks,
+    pub reads: ReadsToCompare,
 }
 
 impl Turn {
@@ -97,7 +97,7 @@ impl Turn {
             92..96 => Step::Reopen,
             _ => Step::Crash,
         };
-        let reads = ReadChecks {
+        let reads = ReadsToCompare {
             family: random_family(random),
             keys: (0..4).map(|_| random_key(random)).collect(),
             from: random_bound(random),
@@ -250,12 +250,12 @@ impl ExpectedState {
 }
 
 /// Compares all rows, some lookups and some scans.
-fn compare_with_model(view: &dyn View, model: &Model, reads: &ReadChecks, context: &str) {
+fn compare_with_model(view: &dyn View, model: &Model, reads: &ReadsToCompare, context: &str) {
     assert!(
         read_all_rows(view) == *model,
         "{context}: the rows differ from the model"
     );
-    let ReadChecks {
+    let ReadsToCompare {
         family,
         keys,
         from,

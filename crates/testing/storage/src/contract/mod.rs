@@ -52,7 +52,7 @@ pub trait Subject: Send + Sync {
     }
 
     /// Whether any file of the store contains this text, which begins with
-    /// [`SEARCH_TEXT_PREFIX`](rewriting::SEARCH_TEXT_PREFIX).
+    /// [`PERSONAL_DATA_PREFIX`](rewriting::PERSONAL_DATA_PREFIX).
     fn has_text(&self, text: &str) -> bool;
 
     /// Damages a flushed row and opens the store again. Opening succeeds, because the row has not

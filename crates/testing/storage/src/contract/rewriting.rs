@@ -12,7 +12,7 @@ use holdfast_storage::engine::Batch;
 use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactionPass, Progress};
 
 /// The prefix of the texts that these tests search for.
-pub const SEARCH_TEXT_PREFIX: &str = "personal-";
+pub const PERSONAL_DATA_PREFIX: &str = "personal-";
 
 /// Runs the compaction's steps until it is complete or blocked indefinitely. Returns what blocks
 /// it, or `None` if it is complete.
@@ -71,7 +71,7 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     ];
     for text in gone {
         assert!(
-            subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")),
+            subject.has_text(&format!("{PERSONAL_DATA_PREFIX}{text}")),
             "{text} before"
         );
     }
@@ -82,7 +82,7 @@ pub async fn a_pass_removes_what_is_gone<S: Subject>(mut subject: S) {
     for _ in 0..2 {
         for text in gone.iter().chain(&["cleared"]) {
             assert!(
-                !subject.has_text(&format!("{SEARCH_TEXT_PREFIX}{text}")),
+                !subject.has_text(&format!("{PERSONAL_DATA_PREFIX}{text}")),
                 "{text} after"
             );
         }

@@ -9,7 +9,7 @@ use super::Subject;
 use super::requirements::{pairs, put, rows, write};
 use holdfast_storage::engine::{Engine, EngineError, Row};
 
-const EXPECT_MESSAGE: &str = "a healthy engine stages and ingests";
+const STAGING_EXPECT_MESSAGE: &str = "a healthy engine stages and ingests";
 
 /// Loads rows through staged tables, one for each family that has rows.
 pub async fn ingest_rows(engine: &dyn Engine, rows: Vec<(Family, Vec<Row>)>) -> Result<(), EngineError> {
@@ -32,7 +32,7 @@ async fn crash_or_reopen<S: Subject>(subject: &mut S) {
 /// Staged tables survive a crash with their metadata, until they are discarded. No view shows them.
 pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
     let staged = async |subject: &S| -> Vec<(u64, Family, Bytes)> {
-        let tables = subject.engine().staging().staged().await.expect(EXPECT_MESSAGE);
+        let tables = subject.engine().staging().staged().await.expect(STAGING_EXPECT_MESSAGE);
         assert!(tables.iter().all(|table| table.disk_bytes > 0));
         let tables = tables.into_iter();
         tables
@@ -50,13 +50,13 @@ pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
         staging
             .stage(number, family, rows, note)
             .await
-            .expect(EXPECT_MESSAGE);
+            .expect(STAGING_EXPECT_MESSAGE);
     }
     crash_or_reopen(&mut subject).await;
     assert_eq!(staged(&subject).await, tables);
     assert_eq!(rows(&*subject.engine().view(), Family::Account), []);
 
-    subject.engine().staging().discard(2).await.expect(EXPECT_MESSAGE);
+    subject.engine().staging().discard(2).await.expect(STAGING_EXPECT_MESSAGE);
     crash_or_reopen(&mut subject).await;
     assert_eq!(staged(&subject).await, tables[..1]);
 }
@@ -66,23 +66,23 @@ pub async fn clearing_spares_earlier_views<S: Subject>(mut subject: S) {
     let engine = subject.engine();
     let claims = pairs(&[("x", "1")]);
     let loaded = ingest_rows(&*engine, vec![(Family::Claim, claims.clone())]);
-    loaded.await.expect(EXPECT_MESSAGE);
+    loaded.await.expect(STAGING_EXPECT_MESSAGE);
     write(&*engine, put("a", "flushed"));
-    engine.flush().await.expect(EXPECT_MESSAGE);
+    engine.flush().await.expect(STAGING_EXPECT_MESSAGE);
     write(&*engine, put("b", "not synced"));
     let before = engine.view();
     for family in [Family::Account, Family::Due] {
-        engine.staging().clear(family).await.expect(EXPECT_MESSAGE);
+        engine.staging().clear(family).await.expect(STAGING_EXPECT_MESSAGE);
     }
     assert_eq!(rows(&*engine.view(), Family::Account), []);
     let loaded = ingest_rows(&*engine, vec![(Family::Due, claims.clone())]);
-    loaded.await.expect(EXPECT_MESSAGE);
+    loaded.await.expect(STAGING_EXPECT_MESSAGE);
     assert_eq!(rows(&*before, Family::Due), [], "the family was empty");
     write(&*engine, put("c", "later"));
-    engine.sync().await.expect(EXPECT_MESSAGE);
+    engine.sync().await.expect(STAGING_EXPECT_MESSAGE);
     let old = pairs(&[("a", "flushed"), ("b", "not synced")]);
     assert_eq!(rows(&*before, Family::Account), old);
-    let read = before.get(Family::Account, b"a").expect(EXPECT_MESSAGE);
+    let read = before.get(Family::Account, b"a").expect(STAGING_EXPECT_MESSAGE);
     assert_eq!(read.as_deref(), Some(&b"flushed"[..]));
 
     drop((engine, before));
@@ -102,13 +102,13 @@ pub async fn a_flush_may_meet_a_clear<S: Subject>(subject: S) {
                 .staging()
                 .clear(Family::Account)
                 .await
-                .expect(EXPECT_MESSAGE);
+                .expect(STAGING_EXPECT_MESSAGE);
         }
         is_done.store(true, Ordering::Relaxed);
     };
     let flush = async {
         while !is_done.load(Ordering::Relaxed) {
-            engine.flush().await.expect(EXPECT_MESSAGE);
+            engine.flush().await.expect(STAGING_EXPECT_MESSAGE);
             tokio::task::yield_now().await;
         }
     };
@@ -125,21 +125,21 @@ pub async fn an_install_can_be_repeated<S: Subject>(mut subject: S) {
         let staged = engine
             .staging()
             .stage(number, Family::Account, rows, Bytes::new());
-        staged.await.expect(EXPECT_MESSAGE);
+        staged.await.expect(STAGING_EXPECT_MESSAGE);
     }
     for ingested in [1, 2, 2] {
         let engine = subject.engine();
         write(&*engine, put("a", "old"));
         write(&*engine, put("b", "old"));
         let staging = engine.staging();
-        let tables = staging.staged().await.expect(EXPECT_MESSAGE);
-        staging.clear(Family::Account).await.expect(EXPECT_MESSAGE);
-        staging.ingest(&tables[..ingested]).await.expect(EXPECT_MESSAGE);
+        let tables = staging.staged().await.expect(STAGING_EXPECT_MESSAGE);
+        staging.clear(Family::Account).await.expect(STAGING_EXPECT_MESSAGE);
+        staging.ingest(&tables[..ingested]).await.expect(STAGING_EXPECT_MESSAGE);
         drop(engine);
         crash_or_reopen(&mut subject).await;
         assert_eq!(rows(&*subject.engine().view(), Family::Account), new[..ingested]);
     }
-    subject.engine().staging().discard(0).await.expect(EXPECT_MESSAGE);
+    subject.engine().staging().discard(0).await.expect(STAGING_EXPECT_MESSAGE);
     crash_or_reopen(&mut subject).await;
     assert_eq!(rows(&*subject.engine().view(), Family::Account), new);
 }

@@ -173,7 +173,7 @@ impl Factory for Stores {
     async fn fresh(&self) -> Store {
         let disk = FaultyDisk::new(self.seed.fetch_add(1, Ordering::SeqCst));
         disk.configure(|faults| faults.sync_delay = Duration::from_micros(10));
-        disk.retain_deleted_rows_containing(rewriting::SEARCH_TEXT_PREFIX.as_bytes());
+        disk.retain_deleted_rows_containing(rewriting::PERSONAL_DATA_PREFIX.as_bytes());
         let mut store = Store {
             bug: self.bug,
             disk,
@@ -194,7 +194,7 @@ impl Subject for Store {
     async fn try_reopen(&mut self) -> Result<(), EngineError> {
         self.engine = None;
         if self.bug == Bug::ForgottenDamage {
-            self.disk.forget_damage();
+            self.disk.clear_damage_report();
         }
         self.engine = Some(Arc::new(BuggyEngine(
             self.disk.open()?,

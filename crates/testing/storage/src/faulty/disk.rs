@@ -16,7 +16,7 @@ use super::FaultyEngine;
 use super::engine::FaultyView;
 use super::image::Image;
 use super::kept::KeptViewMap;
-use super::remnants::{OldRowTracker, row_contains};
+use super::remnants::{ObsoleteRowTracker, row_contains};
 use super::staging::StoredTable;
 use holdfast_storage::engine::{Batch, EngineError, Op, Row, Seq, View, WriteStallState};
 
@@ -68,11 +68,11 @@ impl Default for Faults {
 /// A disk that outlives the engines opened on it. Clones refer to the same disk.
 #[derive(Clone)]
 pub struct FaultyDisk {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDiskState>,
 }
 
 /// The state shared by a disk and its engines and views.
-pub(super) struct Shared {
+pub(super) struct SharedDiskState {
     disk: Mutex<Disk>,
     /// A copy of `Faults::fail_reads`, so that reads need no lock.
     fail_reads: AtomicBool,
@@ -120,7 +120,7 @@ pub(super) struct Disk {
     pub(super) unsynced_undefined: bool,
     pub(super) checkpoints: BTreeMap<PathBuf, Image>,
     pub(super) kept: KeptViewMap,
-    pub(super) remnants: OldRowTracker,
+    pub(super) remnants: ObsoleteRowTracker,
     /// The staged tables, by their numbers. They are durable.
     pub(super) staged: BTreeMap<u64, StoredTable>,
     /// Some synced data was damaged.
@@ -128,12 +128,12 @@ pub(super) struct Disk {
     /// The first damage that an engine or a view reported.
     known_damage: Option<String>,
     /// Damaged rows. Reading one fails, as if its checksum were wrong.
-    pub(super) flipped: FlippedRows,
+    pub(super) flipped: BitFlippedRows,
     choices: RandomSource,
 }
 
 /// Rows with a flipped bit.
-pub(super) type FlippedRows = Arc<BTreeSet<(Family, Bytes)>>;
+pub(super) type BitFlippedRows = Arc<BTreeSet<(Family, Bytes)>>;
 
 /// The position in the log that a sync will make durable.
 pub(super) struct SyncPoint {
@@ -171,11 +171,11 @@ impl FaultyDisk {
     /// An empty healthy disk. Its random choices are derived from `seed`.
     pub fn new(seed: u64) -> Self {
         let mut stream = SplitMix64::new(seed);
-        Self::with_choices(move || stream.next_u64())
+        Self::with_random_source(move || stream.next_u64())
     }
 
     /// An empty healthy disk that takes its random choices from `choices`.
-    pub fn with_choices(choices: impl FnMut() -> u64 + Send + 'static) -> Self {
+    pub fn with_random_source(choices: impl FnMut() -> u64 + Send + 'static) -> Self {
         Self::from_image(Image::new(), Box::new(choices))
     }
 
@@ -194,15 +194,15 @@ impl FaultyDisk {
             unsynced_undefined: false,
             checkpoints: BTreeMap::new(),
             kept: KeptViewMap::default(),
-            remnants: OldRowTracker::default(),
+            remnants: ObsoleteRowTracker::default(),
             staged: BTreeMap::new(),
             damaged: false,
             known_damage: None,
-            flipped: FlippedRows::default(),
+            flipped: BitFlippedRows::default(),
             choices,
         };
         FaultyDisk {
-            shared: Arc::new(Shared {
+            shared: Arc::new(SharedDiskState {
                 disk: Mutex::new(disk),
                 fail_reads: AtomicBool::new(false),
                 changed: Notify::new(),
@@ -224,7 +224,7 @@ impl FaultyDisk {
                 return Err(EngineError::Damaged { message });
             }
             if disk.unsynced_undefined {
-                let keep = disk.last_surviving_seq();
+                let keep = disk.draw_last_seq_surviving_crash();
                 disk.lose_power(keep);
             }
             if disk.damaged {
@@ -244,7 +244,7 @@ impl FaultyDisk {
     /// Cuts the power. A random prefix of the unsynced batches survives. The open engine is dead.
     /// Returns the last surviving sequence.
     pub fn crash(&self) -> Seq {
-        let keep = self.lock().last_surviving_seq();
+        let keep = self.lock().draw_last_seq_surviving_crash();
         self.crash_keeping(keep)
     }
 
@@ -279,7 +279,7 @@ impl FaultyDisk {
 
     /// Clears the record of reported damage, as an operator does after repairing it or ruling it
     /// out.
-    pub fn forget_damage(&self) {
+    pub fn clear_damage_report(&self) {
         self.lock().known_damage = None;
     }
 
@@ -359,7 +359,7 @@ impl FaultyDisk {
     /// cleared, or lost in a power cut. Other rows cost no memory.
     pub fn retain_deleted_rows_containing(&self, text: &'static [u8]) {
         let disk = &mut *self.lock();
-        disk.remnants.track_rows_with(text, &disk.current);
+        disk.remnants.track_rows_containing(text, &disk.current);
     }
 
     /// Describes where the disk has these bytes: in a row of any family, a deleted row that is not
@@ -393,7 +393,7 @@ impl FaultyDisk {
     }
 }
 
-impl Shared {
+impl SharedDiskState {
     /// Locks the disk's contents. They stay valid if a thread panics, because every change is made
     /// in one step.
     pub(super) fn lock(&self) -> MutexGuard<'_, Disk> {
@@ -476,7 +476,7 @@ impl Disk {
 
     /// The size of the store and of the staged tables.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.current.bytes() + self.staged.values().map(StoredTable::unshared_bytes).sum::<u64>()
+        self.current.bytes() + self.staged.values().map(StoredTable::extra_disk_bytes).sum::<u64>()
     }
 
     /// Fails if this many more bytes do not fit.
@@ -496,7 +496,7 @@ impl Disk {
         self.check_free_space(bytes)?;
         self.last.0 += 1;
         self.wal_bytes += bytes;
-        self.clear_overwritten_damage(&batch);
+        self.clear_bit_flips_of_overwritten_rows(&batch);
         self.remnants.track_batch(&batch);
         self.current.apply(&batch);
         self.log.push_back(WalRecord::Batch(self.last, batch));
@@ -504,7 +504,7 @@ impl Disk {
     }
 
     /// Rows that are written again are no longer damaged.
-    fn clear_overwritten_damage(&mut self, batch: &Batch) {
+    fn clear_bit_flips_of_overwritten_rows(&mut self, batch: &Batch) {
         if self.flipped.is_empty() {
             return;
         }
@@ -537,7 +537,7 @@ impl Disk {
         self.log.push_back(WalRecord::Clear(family));
     }
 
-    fn last_surviving_seq(&mut self) -> Seq {
+    fn draw_last_seq_surviving_crash(&mut self) -> Seq {
         let unsynced = self.last.0 - self.synced.0;
         Seq(self.synced.0 + self.random_below(unsynced + 1))
     }

@@ -11,7 +11,7 @@ use holdfast_markers::planted;
 use holdfast_types::Family;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::disk::{Disk, FlippedRows, Shared};
+use super::disk::{Disk, BitFlippedRows, SharedDiskState};
 use super::image::Image;
 use super::slow_reads;
 use holdfast_storage::engine::{
@@ -23,7 +23,7 @@ use holdfast_storage::staging::TableStaging;
 
 /// An engine on a [`FaultyDisk`](super::FaultyDisk).
 pub struct FaultyEngine {
-    shared: Arc<Shared>,
+    shared: Arc<SharedDiskState>,
     generation: u64,
     /// The failure that stopped this engine.
     stopped: Arc<Mutex<Option<String>>>,
@@ -38,7 +38,7 @@ impl fmt::Debug for FaultyEngine {
 }
 
 impl FaultyEngine {
-    pub(super) fn new(shared: Arc<Shared>, generation: u64) -> Self {
+    pub(super) fn new(shared: Arc<SharedDiskState>, generation: u64) -> Self {
         FaultyEngine {
             shared,
             generation,
@@ -105,7 +105,7 @@ impl FaultyEngine {
     }
 
     /// Syncs a file that is not the write-ahead log.
-    pub(super) async fn sync_file(&self) -> Result<(), EngineError> {
+    pub(super) async fn sync_non_wal_file(&self) -> Result<(), EngineError> {
         self.wait_sync_delay().await?;
         if !std::mem::take(&mut self.disk()?.faults.fail_next_sync) {
             return Ok(());
@@ -174,7 +174,7 @@ impl Engine for FaultyEngine {
     fn view(&self) -> Box<dyn View> {
         match self.disk() {
             Ok(disk) => Box::new(FaultyView {
-                _viewer: Some(disk.remnants.open_view_handle()),
+                _viewer: Some(disk.remnants.handle_for_open_view()),
                 ..self.view_with_faults(disk.current.clone(), &disk)
             }),
             Err(error) => Box::new(StoppedEngineView { error }),
@@ -230,7 +230,7 @@ impl Engine for FaultyEngine {
         };
         // Release kept views that pin too much space. This engine has no housekeeping thread, so it
         // does that here, where nodes poll the usage regularly.
-        disk.kept.release_costly_views(&usage);
+        disk.kept.release_views_pinning_too_much_space(&usage);
         Ok(usage)
     }
 
@@ -246,8 +246,8 @@ impl Engine for FaultyEngine {
 pub(super) struct FaultyView {
     image: Image,
     /// The disk whose faults apply. `None` for a view without faults.
-    shared: Option<Arc<Shared>>,
-    flipped: FlippedRows,
+    shared: Option<Arc<SharedDiskState>>,
+    flipped: BitFlippedRows,
     /// Tells erasure compactions that the view is open. `None` for kept views and views that are
     /// read from outside the engine.
     _viewer: Option<Arc<()>>,
@@ -259,7 +259,7 @@ impl FaultyView {
         FaultyView {
             image,
             shared: None,
-            flipped: FlippedRows::default(),
+            flipped: BitFlippedRows::default(),
             _viewer: None,
         }
     }

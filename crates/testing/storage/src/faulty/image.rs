@@ -31,11 +31,11 @@ impl Image {
     }
 
     pub(super) fn table(&self, family: Family) -> &Table {
-        &self.tables[FAMILY_INDEX[family as usize] as usize]
+        &self.tables[POSITION_BY_FAMILY_DISCRIMINANT[family as usize] as usize]
     }
 
     fn table_mut(&mut self, family: Family) -> &mut Table {
-        &mut self.tables[FAMILY_INDEX[family as usize] as usize]
+        &mut self.tables[POSITION_BY_FAMILY_DISCRIMINANT[family as usize] as usize]
     }
 
     /// All rows of all families.
@@ -105,7 +105,7 @@ impl Table {
 }
 
 /// Maps the discriminant of a family to its position in [`Family::ALL`].
-const FAMILY_INDEX: [u8; 64] = {
+const POSITION_BY_FAMILY_DISCRIMINANT: [u8; 64] = {
     let mut index = [0; 64];
     let mut at = 0;
     while at < Family::ALL.len() {

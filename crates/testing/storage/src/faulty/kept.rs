@@ -42,7 +42,7 @@ impl Drop for KeptViewEntry {
 impl KeptViewMap {
     /// The name of a kept view that was created in `round` or earlier. Rounds are the periods
     /// between erasure compactions (see `remnants`).
-    pub(super) fn view_created_by_round(&self, round: u64) -> Option<String> {
+    pub(super) fn view_from_round_or_earlier(&self, round: u64) -> Option<String> {
         let found = self.0.iter().find(|(_, entry)| entry.round <= round);
         found.map(|(name, _)| name.clone())
     }
@@ -62,7 +62,7 @@ impl KeptViewMap {
 
     /// Releases the views that pin too much disk space. It assumes the worst case, in which a view
     /// shares no file with the store.
-    pub(super) fn release_costly_views(&mut self, usage: &Usage) {
+    pub(super) fn release_views_pinning_too_much_space(&mut self, usage: &Usage) {
         self.0.retain(|_, entry| {
             if Arc::strong_count(&entry.is_released) > 1 {
                 entry.last_open = Instant::now();

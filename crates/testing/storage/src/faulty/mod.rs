@@ -16,7 +16,7 @@
 //! - [`FaultyDisk::flip_bit`] damages synced data. Every later open fails with
 //!   [`EngineError::Damaged`];
 //! - [`FaultyDisk::flip_bit_in`] damages one row. A read of that row fails with the same error.
-//!   After such a read, every open fails until [`FaultyDisk::forget_damage`] is called;
+//!   After such a read, every open fails until [`FaultyDisk::clear_damage_report`] is called;
 //! - while writes are stopped, a write blocks its caller's thread, as in RocksDB. A simulation has
 //!   only one thread, so it calls [`FaultyDisk::set_stall_callback`] to pause the caller instead;
 //! - after [`FaultyDisk::retain_deleted_rows_containing`], deleted rows stay on the disk until an

@@ -21,7 +21,7 @@ pub(super) type RowVersion = (Family, Bytes, Bytes);
 
 /// Tracks the row versions that stay in a disk's files after they are deleted or replaced.
 #[derive(Default)]
-pub(super) struct OldRowTracker {
+pub(super) struct ObsoleteRowTracker {
     text: Option<&'static [u8]>,
     /// Each tracked row version, and the round (period between compactions) of its last write.
     versions: BTreeMap<RowVersion, u64>,
@@ -33,9 +33,9 @@ pub(super) struct OldRowTracker {
     earlier_viewers: Vec<(u64, Weak<()>)>,
 }
 
-impl OldRowTracker {
+impl ObsoleteRowTracker {
     /// Starts tracking rows that contain this text, including those that are already stored.
-    pub(super) fn track_rows_with(&mut self, text: &'static [u8], stored: &Image) {
+    pub(super) fn track_rows_containing(&mut self, text: &'static [u8], stored: &Image) {
         self.text = Some(text);
         for (family, key, value) in stored.rows() {
             self.track_row(family, key, value);
@@ -87,7 +87,7 @@ impl OldRowTracker {
 
     /// Ends the current round (period between compactions) and begins the next. Returns the number
     /// of the round that has ended.
-    pub(super) fn end_round(&mut self) -> u64 {
+    pub(super) fn end_compaction_round(&mut self) -> u64 {
         let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
         self.earlier_viewers.push((self.round, viewers));
         self.earlier_viewers
@@ -97,13 +97,13 @@ impl OldRowTracker {
     }
 
     /// The handle that a view holds while it is open.
-    pub(super) fn open_view_handle(&self) -> Arc<()> {
+    pub(super) fn handle_for_open_view(&self) -> Arc<()> {
         self.viewers.clone()
     }
 
     /// Whether a view that was taken in `round` or earlier is still open. That round must have
     /// ended.
-    pub(super) fn has_view_from_round(&self, round: u64) -> bool {
+    pub(super) fn has_open_view_from_round_or_earlier(&self, round: u64) -> bool {
         let mut earlier = self.earlier_viewers.iter();
         earlier.any(|(of, viewers)| *of <= round && viewers.strong_count() > 0)
     }

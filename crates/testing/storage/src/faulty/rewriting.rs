@@ -15,9 +15,9 @@ use holdfast_storage::engine::{Engine, EngineError};
 use holdfast_storage::rewriting::{CompactionBlocker, ErasureCompactor, Progress, Rewrite};
 
 /// How long a compaction step takes, in addition to its flush.
-const STEP_DURATION: Duration = Duration::from_millis(10);
+const COMPACTION_STEP_DURATION: Duration = Duration::from_millis(10);
 /// The free disk space that a compaction step needs, unless its column family is smaller than this.
-const STEP_BYTES_MAX: u64 = 64 << 10;
+const COMPACTION_STEP_BYTES_MAX: u64 = 64 << 10;
 
 struct FaultyRewrite {
     engine: FaultyEngine,
@@ -39,7 +39,7 @@ impl ErasureCompactor for FaultyEngine {
         let sizes = Family::ALL.map(|family| (family, disk.current.table(family).bytes));
         Ok(Box::new(FaultyRewrite {
             engine: self.clone_handle(),
-            began: disk.remnants.end_round(),
+            began: disk.remnants.end_compaction_round(),
             gone: disk.remnants.versions_missing_from(&disk.current),
             families: sizes.to_vec(),
             total_bytes: disk.current.bytes(),
@@ -51,7 +51,7 @@ impl ErasureCompactor for FaultyEngine {
 #[async_trait]
 impl Rewrite for FaultyRewrite {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
-        Ok(self.engine.disk()?.remnants.has_view_from_round(self.began))
+        Ok(self.engine.disk()?.remnants.has_open_view_from_round_or_earlier(self.began))
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {
@@ -61,27 +61,27 @@ impl Rewrite for FaultyRewrite {
         if self
             .engine
             .disk()?
-            .check_free_space(bytes.min(STEP_BYTES_MAX))
+            .check_free_space(bytes.min(COMPACTION_STEP_BYTES_MAX))
             .is_err()
         {
             return Ok(Some(Progress::Waiting(CompactionBlocker::NoRoom)));
         }
         self.engine.flush().await?;
-        tokio::time::sleep(STEP_DURATION).await;
+        tokio::time::sleep(COMPACTION_STEP_DURATION).await;
         let mut disk = self.engine.disk()?;
         if disk.flipped.iter().any(|(damaged, _)| *damaged == family) {
             drop(disk);
             let message = format!("block checksum mismatch in {}", family.name());
             return Err(self.engine.condemn(message));
         }
-        if !disk.remnants.has_view_from_round(self.began) {
+        if !disk.remnants.has_open_view_from_round_or_earlier(self.began) {
             for version in self.gone.iter().filter(|version| version.0 == family) {
                 disk.remnants.remove(version, self.began);
             }
         }
         self.families.pop();
         if self.families.is_empty() {
-            self.ended = disk.remnants.end_round();
+            self.ended = disk.remnants.end_compaction_round();
         }
         let left: u64 = self.families.iter().map(|(_, bytes)| bytes).sum();
         Ok(Some(Progress::Rewriting {
@@ -91,7 +91,7 @@ impl Rewrite for FaultyRewrite {
     }
 
     async fn earlier_kept_view(&self) -> Result<Option<String>, EngineError> {
-        Ok(self.engine.disk()?.kept.view_created_by_round(self.ended))
+        Ok(self.engine.disk()?.kept.view_from_round_or_earlier(self.ended))
     }
 
     async fn leftover(&self) -> Result<Option<CompactionBlocker>, EngineError> {

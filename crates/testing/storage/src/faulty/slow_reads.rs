@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use holdfast_markers::unlucky;
 
-use super::disk::Shared;
+use super::disk::SharedDiskState;
 
 /// Whether a read must go to disk. A Bloom filter usually answers for absent rows.
-pub(super) fn needs_disk_read(shared: &Shared, exists: bool) -> bool {
+pub(super) fn needs_disk_read(shared: &SharedDiskState, exists: bool) -> bool {
     let mut disk = shared.lock();
     match u64::from(disk.faults.cold_percent) {
         0 => false,
@@ -17,7 +17,7 @@ pub(super) fn needs_disk_read(shared: &Shared, exists: bool) -> bool {
 }
 
 /// Waits for the simulated latency of a disk read.
-pub(super) async fn wait_read_delay(shared: &Shared) {
+pub(super) async fn wait_read_delay(shared: &SharedDiskState) {
     let delay = {
         let mut disk = shared.lock();
         let jitter = u64::try_from(disk.faults.sync_jitter.as_micros()).unwrap_or(u64::MAX);

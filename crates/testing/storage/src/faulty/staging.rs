@@ -28,7 +28,7 @@ impl StoredTable {
     }
 
     /// The disk space that the table takes in addition to the store's files.
-    pub(super) fn unshared_bytes(&self) -> u64 {
+    pub(super) fn extra_disk_bytes(&self) -> u64 {
         if self.is_ingested {
             0
         } else {
@@ -39,13 +39,13 @@ impl StoredTable {
 
 impl FaultyEngine {
     /// Picks a random table from `numbers`, removes its number, and waits as long as a sync takes.
-    async fn wait_for_random_table(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
+    async fn take_random_table_after_delay(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
         let count = numbers.len() as u64;
         if count == 0 {
             return self.disk().map(|_| None);
         }
         let next = self.disk()?.random_below(count);
-        self.sync_file().await?;
+        self.sync_non_wal_file().await?;
         Ok(Some(numbers.swap_remove(next as usize)))
     }
 }
@@ -68,7 +68,7 @@ impl TableStaging for FaultyEngine {
         note: Bytes,
     ) -> Result<(), EngineError> {
         assert!(!rows.is_empty() && rows.is_sorted_by(|one, next| one.0 < next.0));
-        self.sync_file().await?;
+        self.sync_non_wal_file().await?;
         let bytes = rows.iter().map(|(key, value)| key.len() + value.len());
         let table = StagedTable {
             number,
@@ -95,7 +95,7 @@ impl TableStaging for FaultyEngine {
 
     async fn discard(&self, from: u64) -> Result<(), EngineError> {
         let mut numbers = self.disk()?.staged.range(from..).map(|(n, _)| *n).collect();
-        while let Some(number) = self.wait_for_random_table(&mut numbers).await? {
+        while let Some(number) = self.take_random_table_after_delay(&mut numbers).await? {
             self.disk()?.staged.remove(&number);
         }
         Ok(())
@@ -103,7 +103,7 @@ impl TableStaging for FaultyEngine {
 
     async fn clear(&self, family: Family) -> Result<(), EngineError> {
         if !self.disk()?.current.table(family).rows.is_empty() {
-            self.sync_file().await?;
+            self.sync_non_wal_file().await?;
         }
         self.disk()?.clear(family);
         Ok(())
@@ -111,7 +111,7 @@ impl TableStaging for FaultyEngine {
 
     async fn ingest(&self, tables: &[StagedTable]) -> Result<(), EngineError> {
         let mut numbers = tables.iter().map(|table| table.number).collect();
-        while let Some(number) = self.wait_for_random_table(&mut numbers).await? {
+        while let Some(number) = self.take_random_table_after_delay(&mut numbers).await? {
             let mut disk = self.disk()?;
             let stored = disk
                 .staged

@@ -156,7 +156,7 @@ async fn a_bit_flipped_in_a_row_is_found_where_it_is_read() {
     // The damage survives a power failure, and the disk does not open until the damage is cleared.
     disk.crash();
     assert!(matches!(disk.open(), Err(EngineError::Damaged { .. })));
-    disk.forget_damage();
+    disk.clear_damage_report();
     let engine = disk.open().unwrap();
     assert!(damaged(engine.view().get(Family::Account, &1_u64.to_be_bytes())));
     // The damage is gone once the row is written again.

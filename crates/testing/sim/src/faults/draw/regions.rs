@@ -24,7 +24,7 @@ pub(super) const KINDS: &[FaultKind] = &[
 /// The multi-step faults for runs with regions.
 pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
     fault_kind(|_, _| Fault::Failover, (2_000, 4_000), 1),
-    fault_kind(draw_empty_disk, (8_000, 12_000), 1),
+    fault_kind(draw_empty_disk_fault, (8_000, 12_000), 1),
     fault_kind(
         |c, _| Fault::EmptyMajority {
             told: c.below(2) == 0,
@@ -95,7 +95,7 @@ fn draw_replica_fault(choices: &mut SplitMix64, _nodes: u64) -> Fault {
     }
 }
 
-fn draw_empty_disk(choices: &mut SplitMix64, nodes: u64) -> Fault {
+fn draw_empty_disk_fault(choices: &mut SplitMix64, nodes: u64) -> Fault {
     Fault::EmptyDisk {
         target: [draw_target(choices, nodes), Target::Replica][usize::from(choices.below(4) == 0)],
         told: choices.below(3) > 0,

@@ -5,8 +5,8 @@ use std::collections::{BTreeSet, HashMap};
 use super::super::evidence::{AccountHistory, Evidence, ObservedState, Request, RequestOutcome};
 use super::super::model::{self, Account};
 use super::super::search::{Model, TimedCall};
-use super::{EquivalenceClasses, timed_call_for_purge, timed_call_for_read, timed_call_for_request};
-use crate::history::{AccountView, Input, Outcome, Reason, is_restricting_fingerprint};
+use super::{CallEquivalenceClasses, timed_call_for_purge, timed_call_for_read, timed_call_for_request};
+use crate::history::{AccountView, Input, Outcome, Reason, fingerprint_implies_restriction};
 
 /// A call about one account.
 #[derive(Debug, Clone)]
@@ -35,7 +35,7 @@ pub(super) struct AccountModel<'h> {
 /// that differ only in such names as equal. The placeholder still encodes whether the request
 /// restricts the account, because a refusal may reveal that.
 fn placeholder_fingerprint(fingerprint: &str) -> &'static str {
-    if is_restricting_fingerprint(fingerprint) {
+    if fingerprint_implies_restriction(fingerprint) {
         "(never shown)-r"
     } else {
         "(never shown)"
@@ -97,9 +97,9 @@ impl<'h> Model for AccountModel<'h> {
                 model::may_refuse(state, input, &verdict, reason).then(|| state.clone())
             }
             AccountCall::Sees(seen) => state.allows_read_result(seen).then(|| state.clone()),
-            AccountCall::Purge => model::after_purge(state),
+            AccountCall::Purge => model::state_after_purge(state),
             AccountCall::RestrictionEnds => {
-                self.next_state_if_consistent(model::after_restriction_end(state)?, true)
+                self.next_state_if_consistent(model::state_after_restriction_end(state)?, true)
             }
         }
     }
@@ -119,7 +119,7 @@ pub(super) fn account_calls<'h>(
     track: &AccountHistory<'h>,
 ) -> Vec<TimedCall<AccountCall<'h>>> {
     let mut calls = Vec::new();
-    let mut classes = EquivalenceClasses::default();
+    let mut classes = CallEquivalenceClasses::default();
     for request in track.requests.iter().map(|at| &evidence.requests[*at]) {
         if request.fate != RequestOutcome::Nothing {
             let shown = |fingerprint: &str| {
@@ -145,7 +145,7 @@ pub(super) fn account_calls<'h>(
             let call = AccountCall::Mutation(request.input, request.fate.clone());
             calls.push(timed_call_for_request(request, class, call));
         }
-        let is_restriction = request.input.restricts_temporarily();
+        let is_restriction = request.input.adds_temporary_restriction();
         if is_restriction && request.may_have_effect() {
             calls.push(TimedCall {
                 id: request.calls[0].id,
@@ -155,7 +155,7 @@ pub(super) fn account_calls<'h>(
                 call: AccountCall::RestrictionEnds,
             });
         }
-        calls.extend(etag_mismatches(request));
+        calls.extend(etag_mismatches_as_reads(request));
     }
     for observed in track
         .observations
@@ -170,7 +170,7 @@ pub(super) fn account_calls<'h>(
 
 /// The calls of a request that were refused because of a stale etag. Each of them shows the
 /// account's state, like a read.
-fn etag_mismatches<'h>(request: &Request<'h>) -> impl Iterator<Item = TimedCall<AccountCall<'h>>> {
+fn etag_mismatches_as_reads<'h>(request: &Request<'h>) -> impl Iterator<Item = TimedCall<AccountCall<'h>>> {
     request.calls.iter().filter_map(|call| match &call.outcome {
         Outcome::DefinitelyNot(reason @ Reason::EtagMismatch { .. }) => Some(TimedCall {
             id: call.id,

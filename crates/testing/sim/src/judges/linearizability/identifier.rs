@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::super::evidence::{AccountHistory, Evidence, NEVER, ObservedState, Request, RequestOutcome};
 use super::super::search::{Model, TimedCall};
-use super::{EquivalenceClasses, timed_call_for_purge, timed_call_for_read};
+use super::{CallEquivalenceClasses, timed_call_for_purge, timed_call_for_read};
 use crate::history::{AccountView, Consistency, ImportAction, ImportMode, Input, Outcome, Output, Reason};
 
 /// A call about one identifier. The number in a variant identifies an account.
@@ -77,12 +77,12 @@ pub(super) fn identifier_calls(
     accounts: &BTreeSet<&str>,
 ) -> Vec<TimedCall<IdentifierCall>> {
     let mut calls = Vec::new();
-    let mut classes = EquivalenceClasses::default();
+    let mut classes = CallEquivalenceClasses::default();
     let tracks = accounts.iter().filter_map(|account| evidence.tracks.get(account));
     for (number, track) in tracks.enumerate() {
         for at in &track.requests {
             let request = &evidence.requests[*at];
-            if let Some((call, sure)) = identifier_effect(request, identifier, number) {
+            if let Some((call, sure)) = effect_on_identifier(request, identifier, number) {
                 let bounds = EffectTimeWindow::of(*at, track, request);
                 calls.push(TimedCall {
                     id: request.calls[0].id,
@@ -159,11 +159,11 @@ impl EffectTimeWindow {
             .find(|(_, maker)| **maker == at)
             .map(|(revision, _)| *revision);
         if let Some(revision) = made {
-            let seen = track.revision_reached_at(revision).map(|(since, _)| since);
+            let seen = track.earliest_proof_of_revision(revision).map(|(since, _)| since);
             return EffectTimeWindow {
                 after: request
                     .invoked
-                    .max(track.revision_not_exceeded_until(revision - 1)),
+                    .max(track.latest_time_at_or_below_revision(revision - 1)),
                 before: Some(seen.unwrap_or(NEVER).min(request.answered)),
                 made: true,
             };
@@ -175,7 +175,7 @@ impl EffectTimeWindow {
                 let free = (1..)
                     .find(|revision| !track.makers.contains_key(revision))
                     .unwrap_or(1);
-                request.invoked.max(track.revision_not_exceeded_until(free - 1))
+                request.invoked.max(track.latest_time_at_or_below_revision(free - 1))
             }
             _ => request.invoked,
         };
@@ -188,7 +188,7 @@ impl EffectTimeWindow {
 }
 
 /// What a request does to an identifier, and whether that is certain.
-fn identifier_effect(
+fn effect_on_identifier(
     request: &Request<'_>,
     identifier: &str,
     account: usize,

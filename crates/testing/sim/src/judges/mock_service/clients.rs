@@ -37,7 +37,7 @@ pub(crate) fn run_with_bug(bug: Option<Bug>, seed: u64, calls: usize) -> Run {
                 service.execute_call(&operation, executed, &mut random);
             }
         } else {
-            weaken_consistency(&mut operation, &done, &mut random);
+            maybe_weaken_read_consistency(&mut operation, &done, &mut random);
             operation.outcome = service.execute_call(&operation, executed, &mut random);
         }
         done.push(operation);
@@ -129,7 +129,7 @@ fn plan_calls(random: &mut Random, calls: usize, with_lifecycle: bool) -> Vec<Pl
 }
 
 /// Makes some reads stale, and some use the token of an earlier answer.
-fn weaken_consistency(operation: &mut Operation, done: &[Operation], random: &mut Random) {
+fn maybe_weaken_read_consistency(operation: &mut Operation, done: &[Operation], random: &mut Random) {
     let (Input::Get { consistency, .. } | Input::BatchGet { consistency, .. }) = &mut operation.input else {
         return;
     };

@@ -122,7 +122,7 @@ fn find_ownerships<'h>(
             .filter_map(|revision| track.makers.get(&revision));
         found.push(Ownership {
             account,
-            begun_by: revision_position_bound(track, from, evidence),
+            begun_by: first_position_known_at_revision(track, from, evidence),
             end,
             calls: makers.map(|at| evidence.requests[*at].calls[0].id).collect(),
         });
@@ -170,7 +170,7 @@ fn may_have_lost_identifier(
 }
 
 /// The lowest log position at which the account is known to have reached this revision.
-fn revision_position_bound(track: &AccountHistory<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
+fn first_position_known_at_revision(track: &AccountHistory<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
     let shown = track
         .observations
         .iter()

@@ -16,7 +16,7 @@
 //! *What it cannot detect.* An early miss that no check follows in time, and a session that is
 //! found after the expiry that it shows. The judge of items covers the latter.
 
-use super::last_valid_observation;
+use super::last_event_showing_validity;
 use crate::history::{DeviceFact, SessionEvent, SessionFact, SessionOrStamp};
 
 /// The absolute timeout of these sessions, in milliseconds.
@@ -38,7 +38,7 @@ fn device_facts<'e>(
 
 /// Checks one event about a device's session. Returns the violation, if any, with the event that
 /// conflicts with it. `own` has all events of the same account.
-pub(super) fn check_event<'e>(
+pub(super) fn check_device_event<'e>(
     event: &'e SessionEvent,
     (device, fact): (&str, &DeviceFact),
     own: &[&'e SessionEvent],
@@ -90,7 +90,7 @@ fn check_missing_session<'e>(
     same: &[(&'e SessionEvent, &DeviceFact)],
     (own, all): (&[&'e SessionEvent], &'e [SessionEvent]),
 ) -> ViolationWithCause<'e> {
-    last_valid_observation(event, ticket, own)?;
+    last_event_showing_validity(event, ticket, own)?;
     let (mut promised, mut began) = (0, None);
     for (other, fact) in same {
         match fact {

@@ -2,7 +2,7 @@
 
 use holdfast_client::{ClientError, v1};
 
-use super::{Caller, Freshness, Route, sends_batches, stale};
+use super::{Caller, Freshness, Route, client_batches_calls, stale_read_mode};
 use crate::history::{AccountView, Input, Outcome, Output, has_workload_specific_checker};
 use crate::workload::Endpoint;
 use crate::workload::convert::{self, failed_read_outcome};
@@ -50,11 +50,11 @@ impl Caller {
         &self,
         message: v1::GetAccountRequest,
     ) -> Result<v1::GetAccountResponse, ClientError> {
-        if !sends_batches(self.number) {
+        if !client_batches_calls(self.number) {
             return send_via_client!(self, get_account, message);
         }
         let any_age = v1::Consistency {
-            mode: Some(stale(None)),
+            mode: Some(stale_read_mode(None)),
             ..v1::Consistency::default()
         };
         let old = v1::GetAccountRequest {
@@ -154,7 +154,7 @@ impl Caller {
             ..v1::BatchGetAccountsRequest::default()
         };
         let outcome = match send!(self, via, batch_get_accounts, message) {
-            Ok(answer) => match accounts_for_history(&answer.accounts) {
+            Ok(answer) => match account_views_for_history(&answer.accounts) {
                 Some(accounts) => {
                     let merged = answer.accounts.iter().filter(|one| convert::is_merged(one));
                     let merged = merged.map(|account| account.account_id.clone());
@@ -218,7 +218,7 @@ impl Caller {
         };
         let mut next = String::new();
         let outcome = match answer {
-            Ok((accounts, next_page_token, consistency_token)) => match accounts_for_history(&accounts) {
+            Ok((accounts, next_page_token, consistency_token)) => match account_views_for_history(&accounts) {
                 Some(accounts) => {
                     next = next_page_token;
                     let last = next.is_empty();
@@ -265,7 +265,7 @@ impl Caller {
             Err(error) => Err(error),
         };
         let outcome = match answer {
-            Ok((accounts, token)) => match accounts_for_history(&accounts) {
+            Ok((accounts, token)) => match account_views_for_history(&accounts) {
                 Some(accounts) => self.record_success(call, Output::Page { accounts, last: true }, &token),
                 None => self.record_invalid_answer(call),
             },
@@ -277,7 +277,7 @@ impl Caller {
 
 /// Converts accounts to the form used in the history. Omits merged accounts, and those of the
 /// login, item and privacy workloads.
-fn accounts_for_history(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
+fn account_views_for_history(accounts: &[v1::Account]) -> Option<Vec<AccountView>> {
     let there = accounts.iter().filter(|account| {
         !convert::is_merged(account) && !has_workload_specific_checker(&account.account_id)
     });

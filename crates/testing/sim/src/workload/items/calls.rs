@@ -3,8 +3,8 @@
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    AccountIndex, CREDIT_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemView, Precondition, REALM_ITEMS_INDEX,
+    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
+    ItemCall, ItemView, Precondition, REALM_PSEUDO_ACCOUNT,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -26,7 +26,7 @@ pub(super) const BRIEF_COLLECTION_TTL_MS: u64 = 2_500;
 const LEGAL_HOLD_CASE: &str = "case 1";
 /// The error reasons that a retry cannot change. The last four are never correct for a call about
 /// items, so the judge reports them.
-const FINAL_REFUSALS: [&str; 17] = [
+const NON_RETRYABLE_REASONS: [&str; 17] = [
     "REQUEST_ID_EXPIRED",
     "ITEM_VALUE_MISMATCH",
     "ITEM_KEY_UNAVAILABLE",
@@ -49,7 +49,7 @@ const FINAL_REFUSALS: [&str; 17] = [
 /// All items that one account of a pair (or the realm) can have, in order.
 pub(super) fn items_of_account(side: AccountIndex) -> impl DoubleEndedIterator<Item = ItemAddress> {
     let mut all = match side {
-        REALM_ITEMS_INDEX => vec![Collection::Unowned],
+        REALM_PSEUDO_ACCOUNT => vec![Collection::Unowned],
         _ => [&COLLECTIONS[..], &[Collection::Credit]].concat(),
     };
     all.sort();
@@ -60,7 +60,7 @@ pub(super) fn items_of_account(side: AccountIndex) -> impl DoubleEndedIterator<I
 
 /// All items that a pair of accounts can have.
 pub(super) fn all_items() -> impl Iterator<Item = ItemAddress> {
-    [0, 1, REALM_ITEMS_INDEX].into_iter().flat_map(items_of_account)
+    [0, 1, REALM_PSEUDO_ACCOUNT].into_iter().flat_map(items_of_account)
 }
 
 /// How many of [`KEYS`] a collection uses.
@@ -77,10 +77,10 @@ pub(super) fn collection_id(collection: Collection) -> String {
 }
 
 /// Converts a result to an answer. `None` if the outcome is unknown.
-pub(super) fn definite_answer(result: Result<ItemAnswer, ClientError>) -> Option<ItemAnswer> {
+pub(super) fn answer_if_outcome_known(result: Result<ItemAnswer, ClientError>) -> Option<ItemAnswer> {
     match result {
         Ok(answer) => Some(answer),
-        Err(error) => FINAL_REFUSALS
+        Err(error) => NON_RETRYABLE_REASONS
             .contains(&error.reason.as_str())
             .then(|| ItemAnswer::Refused(error.reason.clone())),
     }
@@ -98,7 +98,7 @@ pub(super) struct AccountPairClient {
 impl AccountPairClient {
     fn account_id(&self, side: AccountIndex) -> String {
         match side {
-            REALM_ITEMS_INDEX => "-".into(),
+            REALM_PSEUDO_ACCOUNT => "-".into(),
             _ => format!("{ITEM_ACCOUNT_PREFIX}{}-{side}", self.number),
         }
     }
@@ -137,8 +137,8 @@ impl AccountPairClient {
             ..Default::default()
         };
         match Box::pin(self.client.lookup_item(request, &self.options)).await {
-            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.items_answer(None)),
-            result => Ok(self.items_answer(result?.item)),
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.answer_from_items(None)),
+            result => Ok(self.answer_from_items(result?.item)),
         }
     }
 
@@ -182,8 +182,8 @@ impl AccountPairClient {
             consistency: None,
         };
         match Box::pin(self.client.get_item(request, &self.options)).await {
-            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.items_answer(None)),
-            result => Ok(self.items_answer(result?.item)),
+            Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(self.answer_from_items(None)),
+            result => Ok(self.answer_from_items(result?.item)),
         }
     }
 
@@ -193,7 +193,7 @@ impl AccountPairClient {
             names: places.iter().map(|place| self.item_name(*place)).collect(),
             consistency: None,
         };
-        Ok(self.items_answer(
+        Ok(self.answer_from_items(
             Box::pin(self.client.batch_get_items(request, &self.options))
                 .await?
                 .items,
@@ -220,12 +220,12 @@ impl AccountPairClient {
         };
         let page = Box::pin(self.client.list_items(request, &self.options)).await?;
         *token = page.next_page_token;
-        Ok(self.items_answer(page.items))
+        Ok(self.answer_from_items(page.items))
     }
 
     /// Reads the account's display name, and represents it as an item. Returns `None` if the call
     /// failed or the account is not active.
-    pub(super) async fn display_name(&self, place: ItemAddress) -> Option<ItemAnswer> {
+    pub(super) async fn read_display_name_as_item(&self, place: ItemAddress) -> Option<ItemAnswer> {
         let request = v1::GetAccountRequest {
             name: self.account_name(place.0),
             ..Default::default()
@@ -249,7 +249,7 @@ impl AccountPairClient {
         Some(ItemAnswer::Items(name.into_iter().collect()))
     }
 
-    fn items_answer(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
+    fn answer_from_items(&self, items: impl IntoIterator<Item = v1::Item>) -> ItemAnswer {
         let view = |item: v1::Item| {
             let place = all_items().find(|place| self.item_name(*place) == item.name)?;
             let value = match item.value? {
@@ -279,7 +279,7 @@ impl AccountPairClient {
     /// Sends one change, or a batch of transactions, with these request ids.
     pub(super) async fn send(&self, calls: &[ItemCall], ids: &[String]) -> Vec<Option<ItemAnswer>> {
         if let ([call], [id]) = (calls, ids) {
-            return vec![definite_answer(
+            return vec![answer_if_outcome_known(
                 Box::pin(self.change_items(call, id.clone())).await,
             )];
         }
@@ -292,12 +292,12 @@ impl AccountPairClient {
             transactions: transactions.collect(),
         };
         let answer = |result: v1::BatchTransactResult| match result.error {
-            Some(error) => definite_answer(Err(ClientError::of_item(error))),
+            Some(error) => answer_if_outcome_known(Err(ClientError::of_item(error))),
             None => Some(answer_to_write(&result.response?.item_etag, None)),
         };
         match Box::pin(self.client.batch_transact(request, &self.options)).await {
             Ok(response) => response.results.into_iter().map(answer).collect(),
-            Err(error) => vec![definite_answer(Err(error)); calls.len()],
+            Err(error) => vec![answer_if_outcome_known(Err(error)); calls.len()],
         }
     }
 
@@ -315,7 +315,7 @@ impl AccountPairClient {
                     context,
                 };
                 client.delete_item(request, options).await?;
-                self.items_answer(None)
+                self.answer_from_items(None)
             }
             ItemCall::Transact(writes) => {
                 let request = self.transact_request(writes, request_id);
@@ -336,7 +336,7 @@ impl AccountPairClient {
                         options,
                     )
                     .await?;
-                self.items_answer(None)
+                self.answer_from_items(None)
             }
             ItemCall::Take(_) | ItemCall::Update(..) => {
                 Box::pin(self.change_existing_item(call, false, request_id)).await?
@@ -353,7 +353,7 @@ impl AccountPairClient {
             }
             other => {
                 Box::pin(self.change_account(other, request_id)).await?;
-                self.items_answer(None)
+                self.answer_from_items(None)
             }
         })
     }
@@ -373,11 +373,11 @@ impl AccountPairClient {
         }
         let ItemCall::Update(place, value, ttl_ms) = call else {
             let request = v1::TakeItemRequest {
-                name: name(call.takeable_items()[0]),
+                name: name(call.items_it_may_take()[0]),
                 request_id,
                 context: None,
             };
-            return Ok(self.items_answer(self.client.take_item(request, &self.options).await?.item));
+            return Ok(self.answer_from_items(self.client.take_item(request, &self.options).await?.item));
         };
         let request = v1::UpdateItemRequest {
             name: name(*place),
@@ -443,7 +443,7 @@ impl AccountPairClient {
             .send_multi_part_transaction(vec![taker, giver], request_id)
             .await?
             .taken;
-        Ok(self.items_answer(taken.into_iter().map(|item| v1::Item {
+        Ok(self.answer_from_items(taken.into_iter().map(|item| v1::Item {
             etag: "0".into(),
             ..item
         })))
@@ -468,7 +468,7 @@ impl AccountPairClient {
             let mut alone = self.transact_request(&writes, String::new());
             let increment = v1::ItemIncrement {
                 delta,
-                minimum: Some(CREDIT_MIN),
+                minimum: Some(CREDIT_BALANCE_MIN),
                 maximum: None,
             };
             alone.writes[0].change = Some(v1::item_write::Change::Increment(increment));
@@ -520,11 +520,11 @@ impl AccountPairClient {
             ..Default::default()
         };
         let counter = self.client.increment_item(request, &self.options).await?;
-        Ok(self.items_answer([v1::Item {
+        Ok(self.answer_from_items([v1::Item {
             session: None,
             name: match counter.account.as_str() {
                 "" => name,
-                found => name.replacen(&self.account_name(REALM_ITEMS_INDEX), found, 1),
+                found => name.replacen(&self.account_name(REALM_PSEUDO_ACCOUNT), found, 1),
             },
             value: Some(v1::item::Value::Json(counter.value.to_string())),
             etag: counter.etag,

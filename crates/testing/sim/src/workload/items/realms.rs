@@ -12,14 +12,14 @@ use super::calls::{BRIEF_COLLECTION_TTL_MS, collection_id, items_of_account};
 use super::{ItemClient, RETRY_DELAY};
 use crate::cluster::{Cluster, OPERATOR_CALLER};
 use crate::config::Configuration;
-use crate::history::{Collection, ItemAddress, REALM_ITEMS_INDEX};
+use crate::history::{Collection, ItemAddress, REALM_PSEUDO_ACCOUNT};
 use crate::workload::convert::duration;
 use crate::workload::request::REALM;
 
 pub(super) const SECOND_REALM: &str = "realms/second";
 pub(super) const TEMPORARY_REALM: &str = "realms/passing";
 /// The temporary realm's storage quota is smaller than this many values of [`VALUE_BYTES`] bytes.
-const QUOTA_VALUE_COUNT: usize = 5;
+const VALUES_TO_EXCEED_QUOTA: usize = 5;
 const VALUE_BYTES: usize = 200;
 
 /// Declares the collections, and creates the second realm. In some runs, that realm has a rate
@@ -162,7 +162,7 @@ impl ItemClient {
         let (client, options) = (&self.pair.client, &self.pair.options);
         let share = v1::Share {
             requests_per_second_max: 0,
-            stored_bytes_max: (QUOTA_VALUE_COUNT * VALUE_BYTES) as u64,
+            stored_bytes_max: (VALUES_TO_EXCEED_QUOTA * VALUE_BYTES) as u64,
         };
         let config = v1::RealmConfig {
             share: Some(share),
@@ -176,7 +176,7 @@ impl ItemClient {
                 .record_violation("a new realm has items of another".into());
         }
         self.pair.create_account(0).await?;
-        let counter = ItemAddress(REALM_ITEMS_INDEX, Collection::Unowned, 0);
+        let counter = ItemAddress(REALM_PSEUDO_ACCOUNT, Collection::Unowned, 0);
         Box::pin(
             self.pair
                 .increment(self.pair.item_name(counter), 1, Some(60_000), String::new()),
@@ -185,7 +185,7 @@ impl ItemClient {
         for place in items_of_account(0)
             .rev()
             .filter(|place| place.1 != Collection::Brief)
-            .take(QUOTA_VALUE_COUNT)
+            .take(VALUES_TO_EXCEED_QUOTA)
         {
             let request = v1::PutItemRequest {
                 name: self.pair.item_name(place),

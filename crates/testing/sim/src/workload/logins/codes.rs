@@ -77,7 +77,7 @@ impl LoginClient {
         let invoked = trace::now();
         let answer = self.client.redeem_verification_code(request, &self.options).await;
         match sets_password {
-            true => self.record_session_ending(side, invoked, "reset", &answer)?,
+            true => self.record_session_ending_call(side, invoked, "reset", &answer)?,
             false => drop(answer.ok()?),
         }
         let redeemed = LoginFact::CodeRedeemed {
@@ -101,9 +101,9 @@ impl LoginClient {
         let (invoked, account) = (trace::now(), self.pair.account_id(side));
         let answer = self.client.replace_credential(request, &self.options).await;
         self.sessions
-            .record_required_session(&account, invoked, kept_session, &answer);
+            .record_kept_session_validity(&account, invoked, kept_session, &answer);
         self.sessions
-            .record_session_ending(&account, invoked, "new password", ends, &answer);
+            .record_session_ending_call(&account, invoked, "new password", ends, &answer);
         answer.ok()?;
         self.record_fact(invoked, side, LoginFact::PasswordChanged);
         Some(())

@@ -12,10 +12,10 @@ use crate::history::LoginFact;
 use crate::trace;
 
 /// The number of different secrets of each credential kind that an account can have.
-const SECRETS_PER_KIND: u64 = 2;
+const SECRETS_PER_CREDENTIAL_KIND: u64 = 2;
 /// The number of recovery codes in a set. The next set reuses all codes except the first, at
 /// different positions.
-const CODES_PER_SET: u64 = 3;
+const RECOVERY_CODES_PER_SET: u64 = 3;
 
 /// The kinds of credential that a login uses up.
 #[derive(Clone, Copy)]
@@ -32,21 +32,21 @@ fn fake_argon2_hash(mark: &str) -> String {
 
 impl AccountPair {
     /// A tag that all secrets of this account contain, and no secret of another account.
-    fn secret_tag(&self, side: AccountIndex) -> String {
+    fn account_tag_for_secrets(&self, side: AccountIndex) -> String {
         format!("p{:05}s{side}", self.number)
     }
 
     /// Builds one of the account's few fixed secrets, as a credential that has never been used.
     /// `variant` selects which one.
-    fn fixed_secret(&self, side: AccountIndex, kind: CredentialKind, variant: u64) -> Value {
-        let mark = |number: u64| format!("{}n{number}", self.secret_tag(side));
+    fn predefined_secret(&self, side: AccountIndex, kind: CredentialKind, variant: u64) -> Value {
+        let mark = |number: u64| format!("{}n{number}", self.account_tag_for_secrets(side));
         match kind {
             CredentialKind::RecoveryCodes => {
                 let code = |number| v1::RecoveryCode {
                     hash: fake_argon2_hash(&mark(number)),
                     use_time: None,
                 };
-                let codes = (variant..variant + CODES_PER_SET).map(code).collect();
+                let codes = (variant..variant + RECOVERY_CODES_PER_SET).map(code).collect();
                 Value::RecoveryCodes(v1::RecoveryCodes { codes })
             }
             CredentialKind::Passkey => Value::Passkey(v1::Passkey {
@@ -71,7 +71,7 @@ impl AccountPair {
             Value::Totp(totp) => (CredentialKind::Totp, bytes_to_text(&totp.secret)),
             Value::PasswordHash(_) => return None,
         };
-        Some((kind, AccountIndex::from(secret.contains(&self.secret_tag(1)))))
+        Some((kind, AccountIndex::from(secret.contains(&self.account_tag_for_secrets(1)))))
     }
 }
 
@@ -91,7 +91,7 @@ impl LoginClient {
             CredentialKind::Totp,
         ] {
             if self.dice.percent_chance(70) {
-                self.add_secret(side, self.pair.fixed_secret(side, kind, 0))
+                self.add_secret(side, self.pair.predefined_secret(side, kind, 0))
                     .await?;
             }
         }
@@ -165,7 +165,7 @@ impl LoginClient {
             let (kind, owner) = self.pair.credential_kind_and_owner(&value)?;
             value = self
                 .pair
-                .fixed_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
+                .predefined_secret(owner, kind, self.dice.below(SECRETS_PER_CREDENTIAL_KIND));
         }
         self.replace_secret(side, credential.credential_id, value).await
     }
@@ -192,16 +192,16 @@ impl LoginClient {
         let (invoked, account) = (trace::now(), self.pair.account_id(side));
         let answer = self.client.revoke_credential(request, &self.options).await;
         self.sessions
-            .record_required_session(&account, invoked, kept_session, &answer);
+            .record_kept_session_validity(&account, invoked, kept_session, &answer);
         self.sessions
-            .record_session_ending(&account, invoked, "revocation", ends, &answer);
+            .record_session_ending_call(&account, invoked, "revocation", ends, &answer);
         answer.ok()?;
         if owner != side {
             self.merge_or_undo().await?;
         }
         let value = self
             .pair
-            .fixed_secret(owner, kind, self.dice.below(SECRETS_PER_KIND));
+            .predefined_secret(owner, kind, self.dice.below(SECRETS_PER_CREDENTIAL_KIND));
         self.add_secret(owner, value).await
     }
 
@@ -250,7 +250,7 @@ impl LoginClient {
             // It is uncertain whether the sessions ended: they stay if the credential already had
             // this secret.
             Ok(_) => self.record_sessions_ended(side, invoked, cause, false),
-            failed => self.record_session_ending(side, invoked, cause, &failed)?,
+            failed => self.record_session_ending_call(side, invoked, cause, &failed)?,
         }
         Some(())
     }

@@ -15,9 +15,9 @@ use crate::workload::request::REALM;
 use crate::workload::sessions::COLLECTION;
 
 /// The number of steps that a session client takes while the login clients work on the same
-/// accounts. It takes [`FINAL_STEPS`] more after those clients have finished.
-const CONCURRENT_STEPS: u64 = 100;
-const FINAL_STEPS: u64 = 15;
+/// accounts. It takes [`SESSION_STEPS_AFTER_LOGINS`] more after those clients have finished.
+const SESSION_STEPS_DURING_LOGINS: u64 = 100;
+const SESSION_STEPS_AFTER_LOGINS: u64 = 15;
 const EXTERNAL_ID_ISSUER: &str = "https://id.example.net";
 
 /// The prefix of the codes of all bans of one account.
@@ -45,14 +45,14 @@ impl LoginClient {
     /// Uses sessions, and makes changes that end them. Only the final steps may delete accounts,
     /// because the login judge expects the sessions of the login clients to remain.
     pub(super) async fn use_sessions(&mut self, may_delete: bool, until: Instant) {
-        for _ in 0..if may_delete { FINAL_STEPS } else { CONCURRENT_STEPS } {
+        for _ in 0..if may_delete { SESSION_STEPS_AFTER_LOGINS } else { SESSION_STEPS_DURING_LOGINS } {
             if Instant::now() >= until {
                 return;
             }
             let side = self.dice.below(2) as AccountIndex;
             let id = self.pair.account_id(side);
             if self.dice.percent_chance(80) {
-                Box::pin(self.use_session(side, &id)).await;
+                Box::pin(self.take_random_session_action(side, &id)).await;
             } else if Box::pin(self.change_account(side, may_delete)).await.is_some() {
                 self.sessions.check_session(&id).await;
             }
@@ -62,9 +62,9 @@ impl LoginClient {
 
     /// Takes one random action with the account's sessions. A new session is also recorded as a
     /// login event, for the check that no restricted account gets a session.
-    async fn use_session(&mut self, side: AccountIndex, id: &str) -> Option<()> {
+    async fn take_random_session_action(&mut self, side: AccountIndex, id: &str) -> Option<()> {
         let invoked = trace::now();
-        let Some(key) = self.sessions.random_action(id).await else {
+        let Some(key) = self.sessions.take_random_action(id).await else {
             // Sometimes lift the restrictions, because the other clients soon cause a lockout that
             // would last for the rest of the run.
             self.dice.percent_chance(10).then_some(())?;
@@ -107,7 +107,7 @@ impl LoginClient {
         };
         let invoked = trace::now();
         let answer = self.client.add_restriction(request, &self.options).await;
-        self.record_session_ending(side, invoked, "ban", &answer)?;
+        self.record_session_ending_call(side, invoked, "ban", &answer)?;
         self.sessions.check_session(&self.pair.account_id(side)).await;
         if self.dice.percent_chance(80) {
             Box::pin(self.lift_restrictions(side)).await?;
@@ -165,7 +165,7 @@ impl LoginClient {
         let (invoked, id) = (trace::now(), self.pair.account_id(side));
         let answer = self.client.end_sessions(request, &self.options).await;
         self.sessions
-            .record_session_ending(&id, invoked, "EndSessions", ends, &answer);
+            .record_session_ending_call(&id, invoked, "EndSessions", ends, &answer);
         answer.ok().map(drop)
     }
 
@@ -184,7 +184,7 @@ impl LoginClient {
         let invoked = trace::now();
         let answer = self.client.end_realm_sessions(request, &self.options).await;
         self.sessions
-            .record_session_ending("", invoked, "EndRealmSessions", EndScope::All, &answer);
+            .record_session_ending_call("", invoked, "EndRealmSessions", EndScope::All, &answer);
         if let Some(key) = &session {
             Box::pin(self.sessions.look_up_session(&id, key)).await;
         }
@@ -210,7 +210,7 @@ impl LoginClient {
         });
         let invoked = trace::now();
         let answer = self.change_identifier(side, removed).await;
-        self.record_session_ending(side, invoked, "unlinked identifier", &answer)
+        self.record_session_ending_call(side, invoked, "unlinked identifier", &answer)
     }
 
     async fn change_identifier(&mut self, side: AccountIndex, change: Change) -> Result<(), ClientError> {
@@ -240,7 +240,7 @@ impl LoginClient {
                 ..Default::default()
             };
             let answer = self.client.purge_account(request, &self.options).await;
-            return self.record_session_ending(side, invoked, "purge", &answer);
+            return self.record_session_ending_call(side, invoked, "purge", &answer);
         }
         let request = v1::DeleteAccountRequest {
             name: name.clone(),
@@ -248,7 +248,7 @@ impl LoginClient {
             ..Default::default()
         };
         let answer = self.client.delete_account(request, &self.options).await;
-        self.record_session_ending(side, invoked, "deletion", &answer)?;
+        self.record_session_ending_call(side, invoked, "deletion", &answer)?;
         self.sessions.check_session(&self.pair.account_id(side)).await;
         let request = v1::UndeleteAccountRequest {
             name,
@@ -265,7 +265,7 @@ impl LoginClient {
     /// Records whether a merge has ended the surviving account's sessions. A merge does so only if
     /// it transfers a ban. `restrictions` are the surviving account's restrictions right after the
     /// merge, if the response shows them.
-    pub(super) fn record_ban_from_merge(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
+    pub(super) fn record_if_merge_ended_sessions(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
         let has = |is_chosen: &dyn Fn(&str) -> bool| {
             restrictions.map(|all| all.iter().any(|one| is_chosen(&one.code)))
         };
@@ -296,7 +296,7 @@ impl LoginClient {
     }
 
     /// Records a call that ends all sessions of an account. Returns `None` if the call failed.
-    pub(super) fn record_session_ending<T>(
+    pub(super) fn record_session_ending_call<T>(
         &self,
         side: AccountIndex,
         invoked: u64,
@@ -305,7 +305,7 @@ impl LoginClient {
     ) -> Option<()> {
         let id = self.pair.account_id(side);
         self.sessions
-            .record_session_ending(&id, invoked, cause, EndScope::All, answer);
+            .record_session_ending_call(&id, invoked, cause, EndScope::All, answer);
         answer.is_ok().then_some(())
     }
 }

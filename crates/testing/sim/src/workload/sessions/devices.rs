@@ -41,7 +41,7 @@ pub(crate) fn millis(time: Option<prost_types::Timestamp>) -> u64 {
 }
 
 /// The device that a session belongs to, given the session's key or resource name.
-pub(super) fn device_of(name: &str) -> &str {
+pub(super) fn device_of_session(name: &str) -> &str {
     let key = name.rsplit('/').next().unwrap_or(name);
     key.split(ROTATED_KEY_SEPARATOR).next().unwrap_or(key)
 }
@@ -57,7 +57,7 @@ fn return_time<T>(answer: &Result<T, ClientError>) -> Option<u64> {
 
 impl SessionClient {
     /// Takes one random action with the device sessions of an account.
-    pub(super) async fn act_on_device_sessions(&mut self, id: &str) -> Option<()> {
+    pub(super) async fn take_random_device_action(&mut self, id: &str) -> Option<()> {
         let keys = self.known.lock().get(id).map(|known| known.devices.clone());
         let choice = self.dice.below(20);
         // Choose among the newest `SESSIONS_MAX + 1` sessions, so that evicted sessions are checked
@@ -237,7 +237,7 @@ impl SessionClient {
 
     /// Rotates a device's session. Returns the new key.
     async fn rotate_device_session(&mut self, id: &str, old: &str) -> Option<String> {
-        let key = format!("{}{ROTATED_KEY_SEPARATOR}{}", device_of(old), self.request_id());
+        let key = format!("{}{ROTATED_KEY_SEPARATOR}{}", device_of_session(old), self.request_id());
         let request = v1::RotateSessionRequest {
             name: format!(
                 "{}/collections/{DEVICE_COLLECTION}/items/{old}",
@@ -250,7 +250,7 @@ impl SessionClient {
         let (invoked, old) = (trace::now(), SessionOrStamp::Session(old.into()));
         let answer = self.client.rotate_session(request, &self.options).await;
         self.record_session_or_stamp_use(id, invoked, &old, &answer, &[]);
-        self.record_session_ending(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
+        self.record_session_ending_call(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         let time = (invoked, trace::now());
         self.record_requested_expiry(id, &key, time, millis(answer.ok()?.expire_time));
         self.record_device_session(id, time, key.clone(), old);
@@ -315,7 +315,7 @@ impl SessionClient {
     }
 
     fn record_device_fact(&self, id: &str, key: &str, (invoked, returned): (u64, u64), fact: DeviceFact) {
-        let device = device_of(key).to_owned();
+        let device = device_of_session(key).to_owned();
         self.recorder.record_session(SessionEvent {
             invoked,
             returned,
