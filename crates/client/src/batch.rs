@@ -4,7 +4,7 @@ use holdfast_api::v1;
 use holdfast_api::v1::batched_change::Change;
 use holdfast_api::v1::item_service_client::ItemServiceClient;
 
-use crate::call::Effect;
+use crate::call::CallEffect;
 use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::ClientError;
@@ -43,11 +43,11 @@ impl Client {
         for change in request.changes.iter_mut().filter_map(|one| one.change.as_mut()) {
             drawn &= ensure_request_id(request_id_of(change));
         }
-        let effect = Effect::Once {
+        let effect = CallEffect::Once {
             request_id: None,
             drawn,
         };
-        let call = self.call(options, effect);
+        let call = self.new_call(options, effect);
         call.run(request, |channel, request| async move {
             account_service(channel).batch_change_accounts(request).await
         })
@@ -66,7 +66,7 @@ impl Client {
             drawn &= ensure_request_id(&mut transaction.request_id);
         }
         let request_id = None;
-        let call = self.call(options, Effect::Once { request_id, drawn });
+        let call = self.new_call(options, CallEffect::Once { request_id, drawn });
         call.run(request, |channel, request| async move {
             let stub = ItemServiceClient::new(channel);
             stub.max_decoding_message_size(RESPONSE_BYTES_MAX)

@@ -1,8 +1,8 @@
 //! Sends the concurrent calls of any batchable method in one request.
 //!
 //! Batching affects only how a call's first attempt is sent. So deadlines, request IDs and retries
-//! work as for a single call. Reads and changes each have a [`Lane`], which limits their batches in
-//! flight. The node is chosen once per batch, when the batch is sent.
+//! work as for a single call. Reads and changes each have a [`BatchLane`], which limits their
+//! batches in flight. The node is chosen once per batch, when the batch is sent.
 
 mod exchange;
 mod lane;
@@ -19,18 +19,18 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use self::exchange::{BatchRouter, QueuedCall};
-use self::lane::{IN_FLIGHT_SLOT_TIMEOUT, InFlightGuard, Lane};
+use self::lane::{BATCH_SLOT_HOLD_TIME_MAX, InFlightGuard, BatchLane};
 use crate::call::{FailedAttempt, no_response_status};
 use crate::client::Client;
 use crate::endpoints::Endpoints;
 use crate::near::NearbyNodes;
-use crate::trace::Trace;
+use crate::trace::TraceContext;
 
 /// Larger requests are not batched, so that a full batch fits the smallest message limit that a
 /// node can have.
 const BATCHABLE_REQUEST_BYTES_MAX: usize = 4 << 10;
 /// The node name in errors of a call whose batch was never sent, because its runtime stopped.
-const NO_NODE_PLACEHOLDER: &str = "the client's queue";
+const UNSENT_BATCH_NODE_NAME: &str = "the client's queue";
 
 impl Client {
     /// A clone of this client that has its own batch queues, and batches a call even if no other
@@ -39,7 +39,7 @@ impl Client {
     /// before release 0.4.0 are never batched.
     #[must_use]
     pub fn gathering(&self) -> Client {
-        let batcher = Batcher::new(&self.shared.accounts, self.nearby.clone(), LoneCallMode::Batched);
+        let batcher = Batcher::new(&self.shared.accounts, self.nearby.clone(), LoneCallBatching::Batched);
         let mut client = self.clone();
         client.batcher = Some(batcher);
         client
@@ -56,7 +56,7 @@ impl Client {
 
 /// How a call is sent (batched or alone) if it is the only read, or the only change, in progress.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LoneCallMode {
+pub(crate) enum LoneCallBatching {
     Alone,
     Batched,
 }
@@ -65,14 +65,14 @@ pub(crate) enum LoneCallMode {
 /// because they may go to other nodes, and must not wait behind disk syncs.
 #[derive(Clone)]
 pub(crate) struct Batcher {
-    lone: LoneCallMode,
-    reads: Arc<Lane>,
-    changes: Arc<Lane>,
+    lone: LoneCallBatching,
+    reads: Arc<BatchLane>,
+    changes: Arc<BatchLane>,
 }
 
 /// A call that a batch can carry. `R` is its response.
 pub(crate) struct BatchableCall<'g, R> {
-    lane: &'g Arc<Lane>,
+    lane: &'g Arc<BatchLane>,
     call: v1::BatchedCall,
     decode: fn(Bytes) -> Result<R, prost::DecodeError>,
 }
@@ -84,11 +84,11 @@ impl<R> BatchableCall<'_, R> {
         self,
         limit: Duration,
         deadline: Instant,
-        trace: Trace<'_>,
+        trace: TraceContext<'_>,
     ) -> Option<Result<R, FailedAttempt>> {
         // Do not batch a call with a short timeout. Waiting in the queue could leave the node too
         // little time to answer.
-        if limit < 2 * IN_FLIGHT_SLOT_TIMEOUT {
+        if limit < 2 * BATCH_SLOT_HOLD_TIME_MAX {
             return None;
         }
         let call = v1::BatchedCall {
@@ -103,7 +103,7 @@ impl<R> BatchableCall<'_, R> {
             reply,
         });
         let replied = tokio::time::timeout(limit, replied).await;
-        let address = node.get().map_or(NO_NODE_PLACEHOLDER, String::as_str);
+        let address = node.get().map_or(UNSENT_BATCH_NODE_NAME, String::as_str);
         let answer = match replied {
             Ok(Ok(reply)) => reply?,
             // This status has no error details, so the call's outcome counts as unknown.
@@ -121,18 +121,18 @@ impl<R> BatchableCall<'_, R> {
 }
 
 impl Batcher {
-    pub(crate) fn new(endpoints: &Endpoints, nearby: Option<Arc<NearbyNodes>>, lone: LoneCallMode) -> Self {
+    pub(crate) fn new(endpoints: &Endpoints, nearby: Option<Arc<NearbyNodes>>, lone: LoneCallBatching) -> Self {
         Batcher {
             lone,
-            reads: Lane::new(BatchRouter::new(endpoints.clone(), nearby)),
-            changes: Lane::new(BatchRouter::new(endpoints.clone(), None)),
+            reads: BatchLane::new(BatchRouter::new(endpoints.clone(), nearby)),
+            changes: BatchLane::new(BatchRouter::new(endpoints.clone(), None)),
         }
     }
 
     /// Routes reads to these nearby nodes. Writes are still batched together with those of the
     /// client's earlier clones.
     pub(crate) fn route_reads_to(&mut self, endpoints: &Endpoints, nearby: Arc<NearbyNodes>) {
-        self.reads = Lane::new(BatchRouter::new(endpoints.clone(), Some(nearby)));
+        self.reads = BatchLane::new(BatchRouter::new(endpoints.clone(), Some(nearby)));
     }
 
     /// Counts a call as in progress in its batch queue until the guard is dropped. Returns `None`
@@ -150,7 +150,7 @@ impl Batcher {
             _ => &self.changes,
         };
         let running = lane.track_call();
-        let batched = (!running.is_lone || self.lone == LoneCallMode::Batched).then(|| BatchableCall {
+        let batched = (!running.is_lone || self.lone == LoneCallBatching::Batched).then(|| BatchableCall {
             lane,
             call: v1::BatchedCall {
                 method: M::METHOD.name.to_owned(),

@@ -17,21 +17,21 @@ use crate::batching::BatchableCall;
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
-use crate::identity::WRONG_CLUSTER;
-use crate::near::{self, Attempt, NearbyNodes};
+use crate::identity::WRONG_CLUSTER_REASON;
+use crate::near::{self, NearbyAttempt, NearbyNodes};
 use crate::retry::{Progress, RetryPolicy, Step};
-use crate::trace::Trace;
+use crate::trace::TraceContext;
 
 /// The response metadata key for the leader's address. The address has the same kind of port
 /// (client or admin) as the call used.
 pub(crate) const LEADER_HINT_KEY: &str = "holdfast-leader";
 
 /// The error reason of a node whose disk is nearly full. Another node may have space.
-pub(crate) const DISK_FULL: &str = "DISK_FULL";
+pub(crate) const DISK_FULL_REASON: &str = "DISK_FULL";
 
 /// What a call may change. This decides when it may be retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum CallEffect {
     /// Changes nothing. Can always be retried.
     Read,
     /// Idempotent: changes something at most once per request ID, so it can always be retried.
@@ -50,7 +50,7 @@ pub(crate) struct Call<'a> {
     /// The nearby nodes, which are tried before `endpoints`.
     pub(crate) nearby: Option<&'a NearbyNodes>,
     pub(crate) options: &'a CallOptions,
-    pub(crate) effect: Effect,
+    pub(crate) effect: CallEffect,
     /// Maximum length of an attempt. `None` means that an attempt may take until the deadline, for
     /// administrative calls that wait until data has been moved.
     pub(crate) attempt_timeout: Option<Duration>,
@@ -94,7 +94,7 @@ impl Call<'_> {
     {
         let deadline = Instant::now() + self.options.deadline.unwrap_or(self.config.deadline);
         let given = self.options.traceparent.as_deref();
-        let trace = given.map_or_else(Trace::fresh, Trace::Given);
+        let trace = given.map_or_else(TraceContext::with_random_id, TraceContext::Given);
         let (mut attempts, mut moves) = (0, 0);
         let (mut unknown, mut is_renewed) = (false, false);
         let mut error = loop {
@@ -118,7 +118,7 @@ impl Call<'_> {
                     // of every call, even a batched one that never uses it.
                     let answer = Box::pin(tokio::time::timeout(left, send(target.channel, request))).await;
                     let answer = answer.unwrap_or_else(|_| Err(no_response_status(&target.address, limit)));
-                    (self.observe_response(answer, target.address), near)
+                    (self.learn_routing_from_response(answer, target.address), near)
                 }
             };
             let FailedAttempt { address, status } = match answer {
@@ -133,14 +133,14 @@ impl Call<'_> {
             self.record_node_health(near, &error, &address);
             let hint =
                 metadata_text(status.metadata(), LEADER_HINT_KEY).or_else(|| self.leader_hint_in(&error));
-            let news = record_failure(self.endpoints, &error, hint, &address);
+            let news = update_routing_after_failure(self.endpoints, &error, hint, &address);
             let progress = Progress {
                 attempts,
                 free_moves: (self.endpoints.len() as u32 - 1).saturating_sub(moves),
                 left: deadline.saturating_duration_since(Instant::now()),
             };
             unknown |= !error.had_no_effect();
-            if unknown && self.effect == Effect::Plain {
+            if unknown && self.effect == CallEffect::Plain {
                 break error;
             }
             if self.endpoints.identity().clear_token_if_expired(&error)
@@ -186,7 +186,7 @@ impl Call<'_> {
     }
 
     /// Learns the cluster ID and the leader from the response to an unbatched attempt.
-    fn observe_response<R>(
+    fn learn_routing_from_response<R>(
         &self,
         answer: Result<Response<R>, Status>,
         address: String,
@@ -201,10 +201,10 @@ impl Call<'_> {
 
     /// Updates the health of a nearby node after an error. `near` is `None` for a batched call,
     /// which has no attempt of its own.
-    fn record_node_health(&self, near: Option<Attempt<'_>>, error: &ClientError, address: &str) {
+    fn record_node_health(&self, near: Option<NearbyAttempt<'_>>, error: &ClientError, address: &str) {
         match (near, self.nearby) {
-            (Some(near), _) => near.record_result(is_node_specific(error)),
-            (None, Some(nearby)) if is_node_specific(error) => nearby.mark_failed(address),
+            (Some(near), _) => near.record_result(is_node_specific_error(error)),
+            (None, Some(nearby)) if is_node_specific_error(error) => nearby.mark_failed(address),
             (None, _) => {}
         }
     }
@@ -224,9 +224,9 @@ impl Call<'_> {
     fn set_final_outcome(&self, error: &mut ClientError, attempts: u32, unknown: bool) {
         error.attempts = attempts;
         match &self.effect {
-            Effect::Read => error.outcome = Outcome::NotApplied,
-            Effect::Plain => {}
-            Effect::Once { request_id, drawn } => {
+            CallEffect::Read => error.outcome = Outcome::NotApplied,
+            CallEffect::Plain => {}
+            CallEffect::Once { request_id, drawn } => {
                 error.request_id.clone_from(request_id);
                 if is_final_for_request_id(&error.reason) {
                     return;
@@ -252,7 +252,7 @@ impl Call<'_> {
         &self,
         message: M,
         limit: Duration,
-        trace: Trace<'_>,
+        trace: TraceContext<'_>,
     ) -> Result<Request<M>, ClientError> {
         let mut request = Request::new(message);
         if !self.opens_stream {
@@ -260,8 +260,8 @@ impl Call<'_> {
             // passed.
             request.set_timeout(limit.max(Duration::from_millis(1)));
         }
-        trace.add_to(request.metadata_mut());
-        self.endpoints.identity().add_to(request.metadata_mut())?;
+        trace.add_to_metadata(request.metadata_mut());
+        self.endpoints.identity().add_to_metadata(request.metadata_mut())?;
         Ok(request)
     }
 }
@@ -289,7 +289,7 @@ async fn sleep_before_retry(
 /// as another endpoint may belong to the right cluster.
 pub(crate) fn status_to_error(endpoints: &Endpoints, status: &Status, address: &str) -> ClientError {
     let mut error = ClientError::from_status(status);
-    let is_stranger = error.reason == WRONG_CLUSTER;
+    let is_stranger = error.reason == WRONG_CLUSTER_REASON;
     if error.code == Code::Unimplemented || error.message == TLS_NEEDED || is_stranger {
         error.message = format!("{address}: {}", error.message);
     }
@@ -300,7 +300,7 @@ pub(crate) fn status_to_error(endpoints: &Endpoints, status: &Status, address: &
 }
 
 /// Whether the failure is specific to the node, so that another node may answer the read.
-fn is_node_specific(error: &ClientError) -> bool {
+fn is_node_specific_error(error: &ClientError) -> bool {
     error.is_retryable() && (error.code != Code::ResourceExhausted || error.reason == "OVERLOADED")
 }
 
@@ -332,7 +332,7 @@ fn clock_skew_message(metadata: &BTreeMap<String, String>) -> Option<String> {
 
 /// Updates the known leader and the failed endpoints after an error. Returns whether the error
 /// named a new leader to try next.
-pub(crate) fn record_failure(
+pub(crate) fn update_routing_after_failure(
     endpoints: &Endpoints,
     error: &ClientError,
     hint: Option<&str>,
@@ -341,7 +341,7 @@ pub(crate) fn record_failure(
     if let Some(leader) = hint.filter(|leader| canonical_address(leader) != address) {
         // A hinted leader is normally probed before it is used. Skip the probe if the failed node
         // cannot serve the request at all.
-        if !is_node_specific(error) && error.reason != DISK_FULL {
+        if !is_node_specific_error(error) && error.reason != DISK_FULL_REASON {
             endpoints.handle_leader_hint(leader);
         } else if endpoints.set_leader(leader) && !endpoints.avoids_leader {
             return true;

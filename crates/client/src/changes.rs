@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-use crate::call::{Call, Effect};
+use crate::call::{Call, CallEffect};
 use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::import::release_too_old;
-use crate::token::TOKEN_EXPIRED;
+use crate::import::release_too_old_error;
+use crate::token::TOKEN_EXPIRED_REASON;
 
 /// Maximum time between two messages. An idle stream gets a message every five seconds.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,7 +43,7 @@ fn retry_if_unimplemented(status: Status) -> Status {
 
 /// Whether the token source returned no token, or an expired one.
 fn is_token_unavailable(error: &ClientError) -> bool {
-    (error.code == Code::Unauthenticated && error.reason.is_empty()) || error.reason == TOKEN_EXPIRED
+    (error.code == Code::Unauthenticated && error.reason.is_empty()) || error.reason == TOKEN_EXPIRED_REASON
 }
 
 /// A stream of changes.
@@ -75,7 +75,7 @@ impl Client {
             first: None,
             left_leader: None,
         };
-        watch.open().await?;
+        watch.connect_stream().await?;
         Ok(watch)
     }
 
@@ -86,7 +86,7 @@ impl Client {
         options: &CallOptions,
     ) -> Result<v1::ListAccountChangesResponse, ClientError> {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
-        self.change_service_call(options)
+        self.new_change_service_call(options)
             .run(request, |channel, request| async move {
                 let response = change_service(channel).list_account_changes(request).await;
                 response.map_err(retry_if_unimplemented)
@@ -95,10 +95,10 @@ impl Client {
     }
 
     /// A call of ChangeService.
-    fn change_service_call<'a>(&'a self, options: &'a CallOptions) -> Call<'a> {
+    fn new_change_service_call<'a>(&'a self, options: &'a CallOptions) -> Call<'a> {
         Call {
             endpoints: &self.shared.followers,
-            ..self.call(options, Effect::Read)
+            ..self.new_call(options, CallEffect::Read)
         }
     }
 }
@@ -114,7 +114,7 @@ impl Watch {
     pub async fn next(&mut self) -> Result<v1::WatchAccountsResponse, ClientError> {
         loop {
             if self.first.is_none() && self.stream.is_none() {
-                self.resume().await?;
+                self.reconnect_stream().await?;
             }
             let message = match self.first.take() {
                 Some(first) => Ok(Some(first)),
@@ -127,7 +127,7 @@ impl Watch {
                     let is_bare = |one: &v1::AccountChange| one.account.is_some() && one.secrets.is_none();
                     if self.request.include_secrets && message.changes.iter().any(is_bare) {
                         self.stream = None;
-                        return Err(release_too_old("the node", "send secrets"));
+                        return Err(release_too_old_error("the node", "send secrets"));
                     }
                     self.request.start = Some(Start::Cursor(message.cursor.clone()));
                     if message.from_leader && self.begin_node_switch_if_allowed() {
@@ -169,11 +169,11 @@ impl Watch {
 
     /// Opens a stream and reads its first message, which the service sends at once. The message has
     /// a cursor, so no change is missed if the stream breaks later.
-    async fn open(&mut self) -> Result<(), ClientError> {
+    async fn connect_stream(&mut self) -> Result<(), ClientError> {
         let (first, stream) = self
             .client
-            .change_service_call(&self.options)
-            .open(self.request.clone(), Some, |channel, request| async move {
+            .new_change_service_call(&self.options)
+            .open_stream(self.request.clone(), Some, |channel, request| async move {
                 let response = change_service(channel).watch_accounts(request).await;
                 response.map_err(retry_if_unimplemented)
             })
@@ -185,14 +185,14 @@ impl Watch {
 
     /// Reopens the stream. A token has worked before, so a missing token is treated as a temporary
     /// outage of its source, not as a misconfiguration.
-    async fn resume(&mut self) -> Result<(), ClientError> {
+    async fn reconnect_stream(&mut self) -> Result<(), ClientError> {
         let limit = self
             .options
             .deadline
             .unwrap_or(self.client.shared.config.deadline);
         let began = Instant::now();
         loop {
-            let error = match self.open().await {
+            let error = match self.connect_stream().await {
                 Err(error) if is_token_unavailable(&error) => error,
                 ended => return ended,
             };

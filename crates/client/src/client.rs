@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use holdfast_api::v1;
 
-use crate::batching::{Batcher, LoneCallMode};
-use crate::call::{Call, Effect};
+use crate::batching::{Batcher, LoneCallBatching};
+use crate::call::{Call, CallEffect};
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::Endpoints;
 use crate::error::ClientError;
@@ -85,7 +85,7 @@ impl Client {
         (connector.identity.token, admin_connector.identity.token) = (token.clone(), token);
         let start = crate::backoff::random_index(config.endpoints.len());
         let accounts = Endpoints::new(&config.endpoints, connector.clone(), start)?;
-        let followers = Endpoints::followers(&config.endpoints, connector, start)?;
+        let followers = Endpoints::preferring_followers(&config.endpoints, connector, start)?;
         let admin = if config.admin_endpoints.is_empty() {
             None
         } else {
@@ -96,7 +96,7 @@ impl Client {
             )?)
         };
         let client = Client {
-            batcher: Some(Batcher::new(&accounts, None, LoneCallMode::Alone)),
+            batcher: Some(Batcher::new(&accounts, None, LoneCallBatching::Alone)),
             nearby: None,
             shared: Arc::new(SharedClientState {
                 config,
@@ -132,7 +132,7 @@ impl Client {
             batcher.route_reads_to(&self.shared.accounts, nearby.clone());
         }
         self.nearby = Some(nearby);
-        self.nearby();
+        self.nearby_nodes();
         self
     }
 
@@ -147,7 +147,7 @@ impl Client {
 
     /// The nearby nodes, or `None` if reads go to the leader. Refreshes the node list in the
     /// background when that is due.
-    fn nearby(&self) -> Option<&NearbyNodes> {
+    fn nearby_nodes(&self) -> Option<&NearbyNodes> {
         let nearby = self.nearby.as_deref()?;
         if nearby.begin_refresh_if_due() {
             tokio::spawn(self.clone().refresh_node_list());
@@ -175,12 +175,12 @@ impl Client {
     }
 
     /// A call on the client port of any node.
-    pub(crate) fn call<'a>(&'a self, options: &'a CallOptions, effect: Effect) -> Call<'a> {
+    pub(crate) fn new_call<'a>(&'a self, options: &'a CallOptions, effect: CallEffect) -> Call<'a> {
         let shared = &*self.shared;
         Call {
             config: &shared.config,
             endpoints: &shared.accounts,
-            nearby: (effect == Effect::Read).then(|| self.nearby()).flatten(),
+            nearby: (effect == CallEffect::Read).then(|| self.nearby_nodes()).flatten(),
             options,
             effect,
             attempt_timeout: Some(shared.config.attempt_timeout),
@@ -190,10 +190,10 @@ impl Client {
     }
 
     /// A call on the admin port of any node.
-    pub(crate) fn admin_call<'a>(
+    pub(crate) fn new_admin_call<'a>(
         &'a self,
         options: &'a CallOptions,
-        effect: Effect,
+        effect: CallEffect,
     ) -> Result<Call<'a>, ClientError> {
         let shared = &*self.shared;
         let endpoints = shared.admin.as_ref().ok_or_else(|| {
@@ -205,13 +205,13 @@ impl Client {
         })?;
         // Only reads have a time limit per attempt. Membership changes wait until data has been
         // moved.
-        let attempt_timeout = (effect == Effect::Read).then_some(shared.config.attempt_timeout);
+        let attempt_timeout = (effect == CallEffect::Read).then_some(shared.config.attempt_timeout);
         Ok(Call {
             endpoints,
             nearby: None,
             attempt_timeout,
             on_client_port: false,
-            ..self.call(options, effect)
+            ..self.new_call(options, effect)
         })
     }
 }

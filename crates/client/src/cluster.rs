@@ -11,7 +11,7 @@ use holdfast_api::v1::cluster_service_client::ClusterServiceClient;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::call::{Call, Effect};
+use crate::call::{Call, CallEffect};
 use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::endpoints::Endpoints;
@@ -25,7 +25,7 @@ pub(crate) fn cluster_service(channel: Channel) -> ClusterServiceClient<Channel>
 impl Client {
     /// The status of any one node that responds.
     pub async fn get_status(&self, options: &CallOptions) -> Result<v1::GetStatusResponse, ClientError> {
-        self.admin_call(options, Effect::Read)?
+        self.new_admin_call(options, CallEffect::Read)?
             .run(v1::GetStatusRequest {}, |channel, request| async move {
                 cluster_service(channel).get_status(request).await
             })
@@ -34,7 +34,7 @@ impl Client {
 
     /// The status, load and slow requests of all members, as any one node sees them.
     pub async fn get_overview(&self, options: &CallOptions) -> Result<v1::GetOverviewResponse, ClientError> {
-        self.admin_call(options, Effect::Read)?
+        self.new_admin_call(options, CallEffect::Read)?
             .run(v1::GetOverviewRequest {}, |channel, request| async move {
                 cluster_service(channel).get_overview(request).await
             })
@@ -55,7 +55,7 @@ impl Client {
 
     /// A client for only the node with this admin address.
     pub fn node(&self, admin_address: &str) -> Result<NodeClient, InvalidEndpoint> {
-        let endpoints = Endpoints::pinned(admin_address, self.shared.admin_connector.clone())?;
+        let endpoints = Endpoints::pinned_to_node(admin_address, self.shared.admin_connector.clone())?;
         Ok(NodeClient {
             client: self.clone(),
             endpoints,
@@ -73,15 +73,15 @@ impl NodeClient {
     /// The node's status, that of its shards and, where it is the leader, the progress of the other
     /// members.
     pub async fn get_status(&self, options: &CallOptions) -> Result<v1::GetStatusResponse, ClientError> {
-        self.call(options, Effect::Read)
+        self.new_call(options, CallEffect::Read)
             .run(v1::GetStatusRequest {}, |channel, request| async move {
                 cluster_service(channel).get_status(request).await
             })
             .await
     }
 
-    pub(crate) fn call<'a>(&'a self, options: &'a CallOptions, effect: Effect) -> Call<'a> {
-        let call = self.client.call(options, effect);
+    pub(crate) fn new_call<'a>(&'a self, options: &'a CallOptions, effect: CallEffect) -> Call<'a> {
+        let call = self.client.new_call(options, effect);
         Call {
             endpoints: &self.endpoints,
             nearby: None,

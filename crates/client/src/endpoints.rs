@@ -22,7 +22,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request};
 
 use crate::error::ClientError;
-use crate::identity::{CallIdentity, WRONG_CLUSTER};
+use crate::identity::{CallIdentity, WRONG_CLUSTER_REASON};
 use crate::transport::{Connector, InvalidEndpoint};
 
 /// How long an address that has failed is not accepted as leader.
@@ -33,7 +33,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// the same time, and each would otherwise reconnect.
 const RECONNECT_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// How long an address is remembered as belonging to another cluster.
-const WRONG_CLUSTER_TTL: Duration = Duration::from_secs(10);
+const WRONG_CLUSTER_CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// A set of addresses with the same services, and their channels.
 #[derive(Clone)]
@@ -64,7 +64,7 @@ struct RoutingState {
 }
 
 /// The target of one attempt.
-pub(crate) struct Target {
+pub(crate) struct AttemptTarget {
     pub(crate) address: String,
     pub(crate) channel: Channel,
 }
@@ -111,7 +111,7 @@ impl Endpoints {
     }
 
     /// Endpoints that always use this node, even if another one is the leader.
-    pub(crate) fn pinned(address: &str, connector: Connector) -> Result<Self, InvalidEndpoint> {
+    pub(crate) fn pinned_to_node(address: &str, connector: Connector) -> Result<Self, InvalidEndpoint> {
         let endpoints = Self::new(&[address.to_owned()], connector, 0)?;
         Ok(Endpoints {
             pinned: true,
@@ -120,7 +120,7 @@ impl Endpoints {
     }
 
     /// Endpoints that prefer followers, to keep load off the leader.
-    pub(crate) fn followers(
+    pub(crate) fn preferring_followers(
         seeds: &[String],
         connector: Connector,
         start: usize,
@@ -143,13 +143,13 @@ impl Endpoints {
     }
 
     /// Chooses the target of the next attempt.
-    pub(crate) fn pick(&self) -> Target {
+    pub(crate) fn pick_target(&self) -> AttemptTarget {
         let mut state = self.lock();
         if !self.avoids_leader
             && let Some(leader) = state.leader.clone()
         {
             if let Some(channel) = self.channel(&mut state, &leader) {
-                return Target {
+                return AttemptTarget {
                     address: leader,
                     channel,
                 };
@@ -166,7 +166,7 @@ impl Endpoints {
         let channel = self
             .channel(&mut state, &address)
             .expect("every seed was checked at the start");
-        Target { address, channel }
+        AttemptTarget { address, channel }
     }
 
     /// The channel to this address, which is created on first use. `None`: the address is invalid.
@@ -219,7 +219,7 @@ impl Endpoints {
         };
         let (mut node, mut request) = (NodeServiceClient::new(channel), Request::new(ListNodesRequest {}));
         // If no bearer token is available, skip the probe. The next call reports the token error.
-        if self.identity().add_to(request.metadata_mut()).is_err() {
+        if self.identity().add_to_metadata(request.metadata_mut()).is_err() {
             return false;
         }
         let has_answered = match tokio::time::timeout(PROBE_TIMEOUT, node.list_nodes(request)).await {
@@ -228,7 +228,7 @@ impl Endpoints {
             // ListNodes.
             Ok(Err(status)) => {
                 status.code() == Code::Unimplemented
-                    || !matches!(&*ClientError::from_status(&status).reason, "" | WRONG_CLUSTER)
+                    || !matches!(&*ClientError::from_status(&status).reason, "" | WRONG_CLUSTER_REASON)
             }
             Err(_) => false,
         };
@@ -244,7 +244,7 @@ impl Endpoints {
     pub(crate) fn record_wrong_cluster(&self, address: &str) -> bool {
         self.mark_failed(address);
         let mut state = self.lock();
-        state.strangers.retain(|_, at| at.elapsed() < WRONG_CLUSTER_TTL);
+        state.strangers.retain(|_, at| at.elapsed() < WRONG_CLUSTER_CACHE_TTL);
         state.strangers.insert(address.to_owned(), Instant::now());
         state.seeds.iter().any(|seed| !state.strangers.contains_key(seed))
     }
@@ -342,7 +342,7 @@ mod tests {
     use holdfast_wire::status::{Problem, Reason};
 
     use super::*;
-    use crate::call::record_failure;
+    use crate::call::update_routing_after_failure;
     use crate::config::ClientConfig;
 
     fn endpoints(seeds: &[&str]) -> Endpoints {
@@ -355,7 +355,7 @@ mod tests {
         let endpoints = endpoints(&["a:1", "http://b:2/", "c:3"]);
         let mut seen = Vec::new();
         for _ in 0..4 {
-            let target = endpoints.pick();
+            let target = endpoints.pick_target();
             endpoints.mark_failed(&target.address);
             seen.push(target.address);
         }
@@ -367,27 +367,27 @@ mod tests {
         let endpoints = endpoints(&["a:1", "b:2"]);
         assert!(endpoints.set_leader("c:3"), "also one that was not configured");
         assert!(!endpoints.set_leader("c:3"), "no news the second time");
-        assert_eq!(endpoints.pick().address, "c:3");
+        assert_eq!(endpoints.pick_target().address, "c:3");
         endpoints.mark_failed("c:3");
         assert_eq!(
-            endpoints.pick().address,
+            endpoints.pick_target().address,
             "a:1",
             "the seed was not the one that failed"
         );
         assert!(!endpoints.set_leader("c:3"), "not believed right after it failed");
-        assert_eq!(endpoints.pick().address, "a:1");
+        assert_eq!(endpoints.pick_target().address, "a:1");
     }
 
     #[tokio::test]
     async fn a_follower_is_preferred_until_only_the_leader_is_left() {
         let seeds = ["a:1", "b:2"].map(str::to_owned);
         let connector = Connector::new(&ClientConfig::default()).unwrap();
-        let endpoints = Endpoints::followers(&seeds, connector, 0).unwrap();
-        assert_eq!(endpoints.pick().address, "a:1");
+        let endpoints = Endpoints::preferring_followers(&seeds, connector, 0).unwrap();
+        assert_eq!(endpoints.pick_target().address, "a:1");
         endpoints.set_leader("a:1");
-        assert_eq!(endpoints.pick().address, "b:2");
+        assert_eq!(endpoints.pick_target().address, "b:2");
         endpoints.mark_failed("b:2");
-        assert_eq!(endpoints.pick().address, "a:1");
+        assert_eq!(endpoints.pick_target().address, "a:1");
     }
 
     /// Each error carries a leader hint, which endpoints that prefer followers must not follow.
@@ -395,11 +395,11 @@ mod tests {
     async fn another_follower_is_asked_after_one_that_lags() {
         let seeds = ["a:1", "b:2", "c:3"].map(str::to_owned);
         let connector = Connector::new(&ClientConfig::default()).unwrap();
-        let endpoints = Endpoints::followers(&seeds, connector, 1).unwrap();
-        assert_eq!(endpoints.pick().address, "b:2");
+        let endpoints = Endpoints::preferring_followers(&seeds, connector, 1).unwrap();
+        assert_eq!(endpoints.pick_target().address, "b:2");
         let lags = Problem::new(Reason::TokenNotReached, "behind").to_status();
-        record_failure(&endpoints, &ClientError::from_status(&lags), Some("a:1"), "b:2");
-        assert_eq!(endpoints.pick().address, "c:3");
+        update_routing_after_failure(&endpoints, &ClientError::from_status(&lags), Some("a:1"), "b:2");
+        assert_eq!(endpoints.pick_target().address, "c:3");
     }
 
     #[tokio::test]
@@ -427,7 +427,7 @@ mod tests {
     async fn an_announced_address_that_is_none_is_ignored() {
         let endpoints = endpoints(&["a:1"]);
         endpoints.set_leader("not an address");
-        assert_eq!(endpoints.pick().address, "a:1");
+        assert_eq!(endpoints.pick_target().address, "a:1");
         assert!(Endpoints::new(&[], Connector::new(&ClientConfig::default()).unwrap(), 0).is_err());
     }
 }

@@ -75,7 +75,7 @@ impl ClientError {
     /// unknown, unless no service can have handled the request.
     pub fn from_status(status: &Status) -> Self {
         let Some(view) = ErrorView::of(status) else {
-            let message = transport_message(status);
+            let message = transport_error_message(status);
             if let Some(why) = cert_refusal_reason(&message) {
                 return Self::local(Code::Unavailable, why, Outcome::NotApplied);
             }
@@ -184,7 +184,7 @@ fn was_never_handled(status: &Status) -> bool {
 /// The message for a transport error: tonic's message and its innermost cause, such as
 /// `Connection refused`. If both are missing, the description of the gRPC code. If the port needs
 /// TLS, the message says only that.
-fn transport_message(status: &Status) -> String {
+fn transport_error_message(status: &Status) -> String {
     let mut message = status.message().to_owned();
     let mut cause = std::error::Error::source(status);
     let mut innermost = None;

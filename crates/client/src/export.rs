@@ -7,11 +7,11 @@ use holdfast_api::v1;
 use holdfast_api::v1::export_accounts_response::Payload;
 use tonic::{Code, Streaming};
 
-use crate::call::Effect;
+use crate::call::CallEffect;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::import::release_too_old;
+use crate::import::release_too_old_error;
 use crate::methods::account_service;
 use crate::stream::next_export_message;
 
@@ -32,13 +32,13 @@ impl Client {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
         let needs_secrets = request.include_secrets;
         let (header, stream) = self
-            .call(options, Effect::Read)
-            .open(request, header_of, |channel, request| async move {
+            .new_call(options, CallEffect::Read)
+            .open_stream(request, into_export_header, |channel, request| async move {
                 account_service(channel).export_accounts(request).await
             })
             .await?;
         if needs_secrets && !header.secrets {
-            return Err(release_too_old("the node", "export secrets"));
+            return Err(release_too_old_error("the node", "export secrets"));
         }
         Ok(Export { header, stream })
     }
@@ -73,7 +73,7 @@ impl Export {
     }
 }
 
-fn header_of(first: v1::ExportAccountsResponse) -> Option<v1::ExportHeader> {
+fn into_export_header(first: v1::ExportAccountsResponse) -> Option<v1::ExportHeader> {
     match first.payload {
         Some(Payload::Header(header)) => Some(header),
         _ => None,

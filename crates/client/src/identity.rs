@@ -8,11 +8,11 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 use tonic::{Code, Response, Status};
 
 use crate::error::{ClientError, Outcome};
-use crate::token::{TOKEN_EXPIRED, TokenSource};
+use crate::token::{TOKEN_EXPIRED_REASON, TokenSource};
 use crate::transport::InvalidEndpoint;
 
 /// The reason with which a node of another cluster refuses a call.
-pub(crate) const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
+pub(crate) const WRONG_CLUSTER_REASON: &str = "WRONG_CLUSTER";
 
 /// The caller's identity and the cluster ID, which every request carries. Clones share the learned
 /// cluster ID.
@@ -51,13 +51,13 @@ impl CallIdentity {
     /// Whether `error` says that the bearer token has expired. If so, clears the cached token, so
     /// that the next request gets a new one.
     pub(crate) fn clear_token_if_expired(&self, error: &ClientError) -> bool {
-        let source = self.token.as_ref().filter(|_| error.reason == TOKEN_EXPIRED);
+        let source = self.token.as_ref().filter(|_| error.reason == TOKEN_EXPIRED_REASON);
         source.inspect(|source| source.clear_cache()).is_some()
     }
 
     /// Adds the caller, token and cluster ID to a request. Fails if no token is available, because
     /// the call would then run under another identity.
-    pub(crate) fn add_to(&self, request: &mut MetadataMap) -> Result<(), ClientError> {
+    pub(crate) fn add_to_metadata(&self, request: &mut MetadataMap) -> Result<(), ClientError> {
         if let Some(token) = &self.token {
             let missing = |why| {
                 ClientError::local(

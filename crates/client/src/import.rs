@@ -31,14 +31,14 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
 use crate::backoff;
-use crate::call::{DISK_FULL, LEADER_HINT_KEY, metadata_text, record_failure, status_to_error};
+use crate::call::{DISK_FULL_REASON, LEADER_HINT_KEY, metadata_text, update_routing_after_failure, status_to_error};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};
 use crate::methods::account_service;
 use crate::token::TokenSource;
-use crate::trace::Trace;
-use window::{BATCH_ITEMS_MAX, Window};
+use crate::trace::TraceContext;
+use window::{BATCH_ITEMS_MAX, PendingItemWindow};
 
 /// The options of an import.
 #[derive(Debug, Clone)]
@@ -99,7 +99,7 @@ pub struct Import {
     /// [`Import::recorded_through`]. `None` if the caller keeps no record.
     recorded: Option<Vec<u64>>,
     /// Items without a result.
-    window: Window,
+    window: PendingItemWindow,
     /// Results that have arrived but not been returned yet.
     results: VecDeque<v1::ImportItemResult>,
     connection: Option<Connection>,
@@ -139,21 +139,21 @@ impl Connection {
     ///
     /// # Errors
     /// If an item has credentials, secrets or edits, and the node would ignore them.
-    fn send(&self, window: &Window, from: usize) -> Result<(), ClientError> {
+    fn send(&self, window: &PendingItemWindow, from: usize) -> Result<(), ClientError> {
         if !self.stores_credentials && window.has_credentials(from) {
-            return Err(release_too_old(
+            return Err(release_too_old_error(
                 &self.address,
                 "import credentials and would ignore them",
             ));
         }
         if !self.stores_secrets && window.has_secrets(from) {
-            return Err(release_too_old(
+            return Err(release_too_old_error(
                 &self.address,
                 "import secrets and would ignore them",
             ));
         }
-        if !self.obeys_edits && window.has_edits(from) {
-            return Err(release_too_old(
+        if !self.obeys_edits && window.has_etags_or_attribute_removals(from) {
+            return Err(release_too_old_error(
                 &self.address,
                 "compare etags or remove attributes in an import",
             ));
@@ -183,7 +183,7 @@ impl Client {
             restore: false,
             mirror_generation: 0,
             recorded: None,
-            window: Window::default(),
+            window: PendingItemWindow::default(),
             results: VecDeque::new(),
             connection: None,
             passed_over: None,
@@ -248,7 +248,7 @@ impl Import {
 
     /// Does one unit of work: returns a result, connects, or transfers a batch of items or results.
     async fn advance_import(&mut self) -> Result<Option<ImportEvent>, ClientError> {
-        if let Some(result) = self.window.take_local_result() {
+        if let Some(result) = self.window.pop_locally_rejected_item() {
             self.record_progress();
             return Ok(Some(ImportEvent::Result(result)));
         }
@@ -256,7 +256,7 @@ impl Import {
             return self.accept_result(result);
         }
         let Some(connection) = &mut self.connection else {
-            return self.open().await;
+            return self.open_stream_and_resend().await;
         };
         let room = !self.source_ended && self.window.has_room(self.options.window);
         // Prefer receiving results to reading new items: results make space in the window, and a
@@ -332,9 +332,9 @@ impl Import {
     }
 
     /// Opens a stream, reads its header and resends the items in the window.
-    async fn open(&mut self) -> Result<Option<ImportEvent>, ClientError> {
+    async fn open_stream_and_resend(&mut self) -> Result<Option<ImportEvent>, ClientError> {
         let shared = self.client.shared.clone();
-        let target = shared.accounts.pick();
+        let target = shared.accounts.pick_target();
         let identity = shared.accounts.identity();
         identity.token.iter().for_each(TokenSource::clear_cache);
         let (items, queue) = mpsc::channel(self.options.window + 1);
@@ -344,8 +344,8 @@ impl Import {
             Some((message, queue))
         });
         let mut request = Request::new(outgoing);
-        Trace::fresh().add_to(request.metadata_mut());
-        identity.add_to(request.metadata_mut())?;
+        TraceContext::with_random_id().add_to_metadata(request.metadata_mut());
+        identity.add_to_metadata(request.metadata_mut())?;
         let opening = async {
             let mut service = account_service(target.channel);
             let response = service.import_accounts(request).await;
@@ -384,7 +384,7 @@ impl Import {
         };
         if self.restore && !header.restore {
             let what = "restore accounts and would undo deletions";
-            return Err(release_too_old(&target.address, what));
+            return Err(release_too_old_error(&target.address, what));
         }
         let connection = Connection {
             address: target.address,
@@ -451,7 +451,7 @@ impl Import {
                 .is_some_and(|index| index <= self.settled_through);
             return settled && self.window.mark_expired_through(self.settled_through);
         }
-        if error.reason == DISK_FULL {
+        if error.reason == DISK_FULL_REASON {
             self.full_nodes += 1;
             return self.full_nodes < self.client.shared.accounts.len();
         }
@@ -465,10 +465,10 @@ impl Import {
             let accounts = &self.client.shared.accounts;
             if accounts.identity().clear_token_if_expired(&error) {
                 return Ok(());
-            } else if error.reason == DISK_FULL {
+            } else if error.reason == DISK_FULL_REASON {
                 accounts.mark_failed(&address);
             } else if error.is_retryable() {
-                record_failure(accounts, &error, None, &address);
+                update_routing_after_failure(accounts, &error, None, &address);
             }
         }
         let waiting_since = *self.waiting_since.get_or_insert_with(Instant::now);
@@ -526,8 +526,8 @@ impl Import {
 fn handle_open_failure(accounts: &Endpoints, status: &tonic::Status, address: &str) -> ClientError {
     let error = status_to_error(accounts, status, address);
     let hint = metadata_text(status.metadata(), LEADER_HINT_KEY);
-    let news = record_failure(accounts, &error, hint, address);
-    if error.reason == DISK_FULL && !news {
+    let news = update_routing_after_failure(accounts, &error, hint, address);
+    if error.reason == DISK_FULL_REASON && !news {
         accounts.mark_failed(address);
     }
     error
@@ -548,7 +548,7 @@ fn is_permanent_error(error: &ClientError) -> bool {
 }
 
 /// The error for a node whose release cannot do `what`.
-pub(crate) fn release_too_old(address: &str, what: &str) -> ClientError {
+pub(crate) fn release_too_old_error(address: &str, what: &str) -> ClientError {
     let message = format!("{address} runs a release that cannot {what}; upgrade all nodes first");
     ClientError::local(Code::Unimplemented, message, Outcome::NotApplied)
 }

@@ -7,7 +7,7 @@ use tonic::transport::Channel;
 use v1::account_service_client::AccountServiceClient;
 
 use crate::batching::Batcher;
-use crate::call::{Call, Effect};
+use crate::call::{Call, CallEffect};
 use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::cluster::NodeClient;
 use crate::config::CallOptions;
@@ -36,7 +36,7 @@ macro_rules! function {
                 mut request: v1::$request,
                 options: &CallOptions,
             ) -> Result<v1::$response, ClientError> {
-                let (call, batcher) = self.prepare(&mut request, options)?;
+                let (call, batcher) = self.prepare_call(&mut request, options)?;
                 let (_running, batched) = batcher
                     .and_then(|batcher| batcher.register_call(&request))
                     .unzip();
@@ -61,52 +61,52 @@ pub(crate) fn account_service(channel: Channel) -> AccountServiceClient<Channel>
 
 impl Client {
     /// Fills in a request's defaults, and prepares its call on the port that serves it.
-    fn prepare<'a, R: Rpc>(
+    fn prepare_call<'a, R: Rpc>(
         &'a self,
         request: &mut R,
         options: &'a CallOptions,
     ) -> Result<(Call<'a>, Option<&'a Batcher>), ClientError> {
-        let effect = fill_defaults(request, options);
+        let effect = fill_request_defaults(request, options);
         if R::METHOD.is_on_client_port() {
-            if let Some(nearby) = self.nearby.as_ref().filter(|_| effect != Effect::Read) {
+            if let Some(nearby) = self.nearby.as_ref().filter(|_| effect != CallEffect::Read) {
                 nearby.record_write();
             }
-            Ok((self.call(options, effect), self.batcher.as_ref()))
+            Ok((self.new_call(options, effect), self.batcher.as_ref()))
         } else {
-            Ok((self.admin_call(options, effect)?, None))
+            Ok((self.new_admin_call(options, effect)?, None))
         }
     }
 }
 
 impl NodeClient {
     /// Fills in a request's defaults, and prepares its call on this node.
-    fn prepare<'a, R: Rpc>(
+    fn prepare_call<'a, R: Rpc>(
         &'a self,
         request: &mut R,
         options: &'a CallOptions,
     ) -> Result<(Call<'a>, Option<&'a Batcher>), ClientError> {
-        Ok((self.call(options, fill_defaults(request, options)), None))
+        Ok((self.new_call(options, fill_request_defaults(request, options)), None))
     }
 }
 
 /// Fills in a missing consistency and request ID. Returns the call's effect, which decides when it
 /// may be retried.
-fn fill_defaults<R: Rpc>(request: &mut R, options: &CallOptions) -> Effect {
+fn fill_request_defaults<R: Rpc>(request: &mut R, options: &CallOptions) -> CallEffect {
     if let Some(consistency @ None) = request.consistency_mut() {
         consistency.clone_from(&options.consistency);
     }
     match (R::METHOD.effect, request.request_id_mut()) {
-        (methods::Effect::Read, _) => Effect::Read,
+        (methods::Effect::Read, _) => CallEffect::Read,
         (methods::Effect::Once, Some(id)) => {
             let drawn = id.is_empty() && options.request_id.is_none();
             if id.is_empty() {
                 *id = options.request_id.unwrap_or_else(new_request_id).to_string();
             }
-            Effect::Once {
+            CallEffect::Once {
                 request_id: Some(id.clone()),
                 drawn,
             }
         }
-        _ => Effect::Plain,
+        _ => CallEffect::Plain,
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use crate::endpoints::{Endpoints, Target, canonical_address};
+use crate::endpoints::{Endpoints, AttemptTarget, canonical_address};
 use crate::transport::Connector;
 
 /// How often the list of nodes is refreshed.
@@ -25,7 +25,7 @@ const NODE_LIST_TTL: Duration = Duration::from_secs(30);
 /// or replaced.
 const UNHEALTHY_NODE_LIST_TTL: Duration = Duration::from_secs(2);
 /// How long a node that has failed or is slow gets no reads.
-const EXCLUSION_PERIOD: Duration = Duration::from_secs(5);
+const NODE_EXCLUSION_PERIOD: Duration = Duration::from_secs(5);
 /// A node counts as slow if its latency exceeds the fastest node's latency times this factor, plus
 /// [`SLOW_NODE_MARGIN`].
 const SLOW_NODE_FACTOR: u32 = 3;
@@ -33,17 +33,17 @@ const SLOW_NODE_MARGIN: Duration = Duration::from_millis(10);
 /// The extra latency that a node is allowed before it is excluded, if the client balances its reads
 /// over all nodes. A busy follower waits for commits, and excluding it would send its reads to the
 /// leader, which is busier.
-const BALANCED_READS_SLOW_MARGIN: Duration = Duration::from_millis(50);
+const SLOW_NODE_MARGIN_WHEN_SPREADING: Duration = Duration::from_millis(50);
 /// A node counts as unresponsive once calls have waited this much longer than the slow threshold.
-const UNRESPONSIVE_MARGIN: Duration = Duration::from_millis(500);
+const UNRESPONSIVE_NODE_MARGIN: Duration = Duration::from_millis(500);
 
 /// The extra load that one write puts on the leader compared with a follower, measured in reads.
 const LEADER_WRITE_COST_IN_READS: usize = 5;
 /// The cap on how far a node's load can exceed that of the least busy node, counted in reads. The
 /// cap keeps a burst from affecting the routing for long.
-const EXCESS_LOAD_MAX: usize = 1_000;
+const NODE_EXCESS_READS_MAX: usize = 1_000;
 /// A node is chosen after being skipped this many times, to keep its latency measurement current.
-const CONSECUTIVE_SKIPS_MAX: usize = 32;
+const NODE_CONSECUTIVE_SKIPS_MAX: usize = 32;
 
 /// The caller's location, named as in the settings `node.zone` and `node.region`. An empty name
 /// means unset. Without a region, the region of the zone's nodes is used.
@@ -79,12 +79,12 @@ struct Node {
     address: String,
     channel: Channel,
     is_in_zone: bool,
-    health: Health,
-    load: Load,
+    health: NodeHealth,
+    load: NodeLoad,
 }
 
 #[derive(Default)]
-struct Load {
+struct NodeLoad {
     /// How much more work this node has been given than the least busy one, in reads.
     lead: usize,
     /// How many times in a row this node was skipped in favor of another.
@@ -92,7 +92,7 @@ struct Load {
 }
 
 #[derive(Default)]
-struct Health {
+struct NodeHealth {
     /// The node's recent latencies, newest first. Concurrent calls count as one sample, because a
     /// single slow batch would otherwise fill the array.
     took: [Option<Duration>; 4],
@@ -105,29 +105,29 @@ struct Health {
     rests_until: Option<Instant>,
 }
 
-impl Health {
+impl NodeHealth {
     /// The minimum of the recent latencies, because some reads are slow on any node.
     fn latency(&self) -> Option<Duration> {
         self.took.into_iter().min().flatten()
     }
 
     /// How long attempts have waited without any answer.
-    fn unanswered_time(&self, now: Instant) -> Duration {
+    fn time_without_answer(&self, now: Instant) -> Duration {
         self.waiting.map_or(Duration::ZERO, |(_, since)| now - since)
     }
 
     /// Whether the node may be frozen. A single unanswered attempt may just be a slow read.
     fn may_be_frozen(&self, now: Instant, slow: Duration) -> bool {
-        self.unanswered > 1 && self.unanswered_time(now) > slow
+        self.unanswered > 1 && self.time_without_answer(now) > slow
     }
 
     fn exclude(&mut self) {
-        (self.took, self.rests_until) = ([None; 4], Some(Instant::now() + EXCLUSION_PERIOD));
+        (self.took, self.rests_until) = ([None; 4], Some(Instant::now() + NODE_EXCLUSION_PERIOD));
     }
 }
 
 /// An attempt on a nearby node. It counts as in progress until this is dropped.
-pub(crate) struct Attempt<'a> {
+pub(crate) struct NearbyAttempt<'a> {
     nearby: &'a NearbyNodes,
     address: String,
     began: Instant,
@@ -208,8 +208,8 @@ impl NearbyNodes {
                 }
                 None => (
                     self.connector.channel(&address),
-                    Health::default(),
-                    Load::default(),
+                    NodeHealth::default(),
+                    NodeLoad::default(),
                 ),
             };
             let is_in_zone = is_in_zone(at) && !self.spreads;
@@ -243,7 +243,7 @@ impl NearbyNodes {
 
     /// Picks a healthy nearby node for this many reads. With `avoids_leader`, the leader is picked
     /// only if no other node is healthy.
-    fn pick(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(Target, Attempt<'_>)> {
+    fn pick_target(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(AttemptTarget, NearbyAttempt<'_>)> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let slow = state.exclude_slow_nodes(now, self.spreads);
         let changes = self.changes.swap(0, Ordering::Relaxed);
@@ -262,7 +262,7 @@ impl NearbyNodes {
         let mut candidates = Vec::from_iter(state.nodes.iter_mut().filter(|node| rank(node) == best));
         let least = candidates.iter().map(|node| node.load.lead).min()?;
         for Node { load, .. } in &mut candidates {
-            load.lead = EXCESS_LOAD_MAX.min(load.lead - least);
+            load.lead = NODE_EXCESS_READS_MAX.min(load.lead - least);
             load.passes += 1;
         }
         let first = turn % candidates.len();
@@ -271,17 +271,17 @@ impl NearbyNodes {
         // all callers.
         let node = candidates.into_iter().min_by_key(|node| {
             let is_late = node.health.may_be_frozen(now, slow);
-            (is_late, node.load.passes <= CONSECUTIVE_SKIPS_MAX, node.load.lead)
+            (is_late, node.load.passes <= NODE_CONSECUTIVE_SKIPS_MAX, node.load.lead)
         })?;
         node.load.lead += reads;
         node.load.passes = 0;
         node.health.unanswered += 1;
         node.health.waiting.get_or_insert((0, now)).0 += 1;
-        let target = Target {
+        let target = AttemptTarget {
             address: node.address.clone(),
             channel: node.channel.clone(),
         };
-        let attempt = Attempt {
+        let attempt = NearbyAttempt {
             nearby: self,
             address: node.address.clone(),
             began: now,
@@ -295,12 +295,12 @@ pub(crate) fn choose_node<'a>(
     nearby: Option<&'a NearbyNodes>,
     endpoints: &Endpoints,
     calls: usize,
-) -> (Target, Option<Attempt<'a>>) {
+) -> (AttemptTarget, Option<NearbyAttempt<'a>>) {
     let pick =
-        |nearby: &'a NearbyNodes| nearby.pick(endpoints.leader().as_deref(), endpoints.avoids_leader, calls);
+        |nearby: &'a NearbyNodes| nearby.pick_target(endpoints.leader().as_deref(), endpoints.avoids_leader, calls);
     match nearby.and_then(pick) {
         Some((target, attempt)) => (target, Some(attempt)),
-        None => (endpoints.pick(), None),
+        None => (endpoints.pick_target(), None),
     }
 }
 
@@ -314,13 +314,13 @@ impl BalancerState {
         let fastest = self.nodes.iter().filter_map(|node| node.health.latency()).min();
         let slow = fastest.unwrap_or_default() * SLOW_NODE_FACTOR + SLOW_NODE_MARGIN;
         let latency_max = if spreads {
-            slow + BALANCED_READS_SLOW_MARGIN
+            slow + SLOW_NODE_MARGIN_WHEN_SPREADING
         } else {
             slow
         };
         for health in self.nodes.iter_mut().map(|node| &mut node.health) {
             health.rests_until.take_if(|until| *until <= now);
-            let is_silent = health.unanswered_time(now) > slow + UNRESPONSIVE_MARGIN;
+            let is_silent = health.time_without_answer(now) > slow + UNRESPONSIVE_NODE_MARGIN;
             if health.rests_until.is_none() && (is_silent || health.latency() > Some(latency_max)) {
                 health.exclude();
             }
@@ -329,7 +329,7 @@ impl BalancerState {
     }
 }
 
-impl Attempt<'_> {
+impl NearbyAttempt<'_> {
     /// Records the result of the attempt. `has_failed` means that the node was at fault.
     pub(crate) fn record_result(self, has_failed: bool) {
         self.update_health(|health| {
@@ -346,14 +346,14 @@ impl Attempt<'_> {
         });
     }
 
-    fn update_health(&self, change: impl FnOnce(&mut Health)) {
+    fn update_health(&self, change: impl FnOnce(&mut NodeHealth)) {
         if let Some(node) = self.nearby.state.lock().node(&self.address) {
             change(&mut node.health);
         }
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for NearbyAttempt<'_> {
     fn drop(&mut self) {
         self.update_health(|health| {
             let others = health.waiting.filter(|(attempts, _)| *attempts > 1);
@@ -409,7 +409,7 @@ mod tests {
     /// The nodes that ten reads go to. `takes_ms` returns `None` for a node that fails.
     async fn nodes_used(nearby: &NearbyNodes, takes_ms: fn(&str) -> Option<u64>) -> String {
         let mut used = std::collections::BTreeSet::new();
-        for (target, attempt) in (0..10).filter_map(|_| nearby.pick(None, false, 1)) {
+        for (target, attempt) in (0..10).filter_map(|_| nearby.pick_target(None, false, 1)) {
             let took = takes_ms(&target.address);
             tokio::time::sleep(Duration::from_millis(took.unwrap_or(0))).await;
             attempt.record_result(took.is_none());
@@ -428,10 +428,10 @@ mod tests {
         );
         assert_eq!(nodes_used(&nearby, |_| None).await, "b:1");
         assert!(
-            nearby.pick(None, false, 1).is_none(),
+            nearby.pick_target(None, false, 1).is_none(),
             "another region is not near"
         );
-        tokio::time::sleep(EXCLUSION_PERIOD).await;
+        tokio::time::sleep(NODE_EXCLUSION_PERIOD).await;
         assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "a:1 a:2");
     }
 
@@ -439,7 +439,7 @@ mod tests {
     async fn spread_reads_go_to_all_voters_or_to_the_whole_region() {
         for (zone, expected) in [("", "a:1 a:2 b:1"), ("a", "a:1 a:2 b:1"), ("c", "c:1")] {
             let nearby = nearby_in(zone, true);
-            let picked = (0..3).map(|_| nearby.pick(None, false, 1).unwrap().0.address);
+            let picked = (0..3).map(|_| nearby.pick_target(None, false, 1).unwrap().0.address);
             let picked = std::collections::BTreeSet::from_iter(picked);
             assert_eq!(Vec::from_iter(picked).join(" "), expected);
         }
@@ -451,7 +451,7 @@ mod tests {
         let mut picked = Vec::new();
         for reads in [10, 50].into_iter().cycle().take(batches) {
             (0..changes_per_batch).for_each(|_| nearby.record_write());
-            picked.push((nearby.pick(Some("a:1"), false, reads).unwrap().0.address, reads));
+            picked.push((nearby.pick_target(Some("a:1"), false, reads).unwrap().0.address, reads));
         }
         ["a:1", "a:2", "b:1"].map(|node| picked.iter().filter(|to| to.0 == node).map(|to| to.1).sum())
     }
@@ -477,17 +477,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_leader_with_many_changes_is_still_measured_and_soon_has_its_share_again() {
         let nearby = nearby_in("a", true);
-        let [leader, ..] = reads_per_node(&nearby, 10 * (CONSECUTIVE_SKIPS_MAX + 1), 100);
+        let [leader, ..] = reads_per_node(&nearby, 10 * (NODE_CONSECUTIVE_SKIPS_MAX + 1), 100);
         assert!((100..=500).contains(&leader), "{leader}");
         let [leader, second, _] = reads_per_node(&nearby, 1_000, 0);
-        assert!(second - leader <= EXCESS_LOAD_MAX + 100, "{leader} {second}");
+        assert!(second - leader <= NODE_EXCESS_READS_MAX + 100, "{leader} {second}");
     }
 
     #[tokio::test(start_paused = true)]
     async fn one_slow_batch_does_not_make_a_node_slow() {
         let nearby = sample_nearby_nodes();
         nodes_used(&nearby, |_| Some(1)).await;
-        let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick(Some("a:2"), true, 1)));
+        let batch = Vec::from_iter((0..10).filter_map(|_| nearby.pick_target(Some("a:2"), true, 1)));
         tokio::time::sleep(Duration::from_millis(100)).await;
         batch
             .into_iter()
@@ -515,8 +515,8 @@ mod tests {
         let one_is_slow = |node: &str| Some(if node == "a:1" { 50 } else { 1 });
         nodes_used(&nearby, one_is_slow).await;
         assert_eq!(nodes_used(&nearby, one_is_slow).await, "a:2");
-        let _unanswered = nearby.pick(None, false, 1);
-        tokio::time::sleep(UNRESPONSIVE_MARGIN * 2).await;
+        let _unanswered = nearby.pick_target(None, false, 1);
+        tokio::time::sleep(UNRESPONSIVE_NODE_MARGIN * 2).await;
         assert_eq!(nodes_used(&nearby, |_| Some(1)).await, "b:1");
     }
 }

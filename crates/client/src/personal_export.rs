@@ -7,7 +7,7 @@ use holdfast_api::v1;
 use holdfast_api::v1::privacy_service_client::PrivacyServiceClient;
 use tonic::Streaming;
 
-use crate::call::Effect;
+use crate::call::CallEffect;
 use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::ClientError;
@@ -28,8 +28,8 @@ impl Client {
     ) -> Result<PersonalExport, ClientError> {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
         let (first, stream) = self
-            .call(options, Effect::Read)
-            .open(request, Some, |channel, request| async move {
+            .new_call(options, CallEffect::Read)
+            .open_stream(request, Some, |channel, request| async move {
                 let service = PrivacyServiceClient::new(channel);
                 let mut service = service.max_decoding_message_size(RESPONSE_BYTES_MAX);
                 service.export_personal_data(request).await

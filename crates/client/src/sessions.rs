@@ -16,7 +16,7 @@ use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
 
 /// How long a check waits for the write that slides the session's expiry.
-const SLIDE_WAIT_MAX: Duration = Duration::from_secs(1);
+const SESSION_EXTENSION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How many times per session lifetime the client itself extends an active session. This is the
 /// fallback for nodes of release 0.6.0, which have no sliding expiry.
 const EXTENSIONS_PER_LIFETIME: u32 = 10;
@@ -101,7 +101,7 @@ impl Sessions {
             result: v1::LoginResult::Success.into(),
             session: Some(v1::LoginSession {
                 collection: self.collection.clone(),
-                key: session_key(&token),
+                key: item_key_of_token(&token),
                 session_stamp: record.session_stamp.clone(),
                 ..login.session.unwrap_or_default()
             }),
@@ -128,7 +128,7 @@ impl Sessions {
         let request = v1::LookupItemRequest {
             parent: self.parent.clone(),
             collection: self.collection.clone(),
-            key: session_key(token),
+            key: item_key_of_token(token),
             read_mask: (!fields.is_empty()).then_some(FieldMask { paths }),
             consistency: None,
         };
@@ -161,7 +161,7 @@ impl Sessions {
             deadline: Some(
                 self.options
                     .deadline
-                    .map_or(SLIDE_WAIT_MAX, |own| own.min(SLIDE_WAIT_MAX)),
+                    .map_or(SESSION_EXTENSION_WAIT_MAX, |own| own.min(SESSION_EXTENSION_WAIT_MAX)),
             ),
             ..self.options.clone()
         };
@@ -212,7 +212,7 @@ impl Sessions {
         let new = new_token()?;
         let request = v1::RotateSessionRequest {
             name: self.session_resource_name(token),
-            new_key: session_key(&new),
+            new_key: item_key_of_token(&new),
             value,
             ..Default::default()
         };
@@ -373,7 +373,7 @@ impl Sessions {
     pub fn kept(&self, token: &str) -> v1::KeptSession {
         v1::KeptSession {
             collection: self.collection.clone(),
-            key: session_key(token),
+            key: item_key_of_token(token),
             required: false,
         }
     }
@@ -389,7 +389,7 @@ impl Sessions {
         format!(
             "{}/items/{}",
             self.collection_resource_name("-"),
-            session_key(token)
+            item_key_of_token(token)
         )
     }
 
@@ -422,7 +422,7 @@ fn to_system_time(time: Option<Timestamp>) -> SystemTime {
 
 /// The item key of a session: the SHA-256 of its token. All client libraries compute the same key,
 /// so services in different languages can share sessions.
-fn session_key(token: &str) -> String {
+fn item_key_of_token(token: &str) -> String {
     hex::encode(Sha256::digest(token))
 }
 
@@ -442,6 +442,6 @@ mod tests {
     #[test]
     fn a_key_is_that_of_the_other_libraries() {
         let expected = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
-        assert_eq!(super::session_key("abc"), expected);
+        assert_eq!(super::item_key_of_token("abc"), expected);
     }
 }

@@ -8,7 +8,7 @@ use holdfast_api::v1;
 use holdfast_api::v1::export_state_response::Payload;
 use tonic::{Code, Streaming};
 
-use crate::call::Effect;
+use crate::call::CallEffect;
 use crate::cluster::{NodeClient, cluster_service};
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
@@ -30,8 +30,8 @@ impl NodeClient {
         options: &CallOptions,
     ) -> Result<StateExport, ClientError> {
         let (header, stream) = self
-            .call(options, Effect::Read)
-            .open(request, header_of, |channel, request| async move {
+            .new_call(options, CallEffect::Read)
+            .open_stream(request, into_state_header, |channel, request| async move {
                 cluster_service(channel).export_state(request).await
             })
             .await?;
@@ -57,7 +57,7 @@ impl StateExport {
     }
 }
 
-fn header_of(first: v1::ExportStateResponse) -> Option<v1::StateHeader> {
+fn into_state_header(first: v1::ExportStateResponse) -> Option<v1::StateHeader> {
     match first.payload {
         Some(Payload::Header(header)) => Some(header),
         _ => None,

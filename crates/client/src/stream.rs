@@ -18,7 +18,7 @@ impl Call<'_> {
     /// Opens a stream and reads its first message. `header_of` returns what the caller needs from
     /// that message, or `None` if it is not the message that begins such a stream. The deadline
     /// applies only to opening the stream.
-    pub(crate) async fn open<M, T, H, F, S>(
+    pub(crate) async fn open_stream<M, T, H, F, S>(
         self,
         message: M,
         header_of: fn(T) -> Option<H>,

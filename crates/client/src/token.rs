@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 
 /// The error reason after which a newer token may help.
-pub(crate) const TOKEN_EXPIRED: &str = "TOKEN_EXPIRED";
+pub(crate) const TOKEN_EXPIRED_REASON: &str = "TOKEN_EXPIRED";
 /// How long a token is cached before its source is asked again.
 const TOKEN_CACHE_TTL: Duration = Duration::from_secs(1);
 

@@ -4,27 +4,27 @@ use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
 /// The `tracestate` value that says that this client exports no spans. The node then makes its own
 /// sampling decision, and ignores the `sampled` flag.
-const TRACESTATE_UNDECIDED: &str = "holdfast=undecided";
+const TRACESTATE_SAMPLING_UNDECIDED: &str = "holdfast=undecided";
 
 /// The trace of a call.
 #[derive(Clone, Copy)]
-pub(crate) enum Trace<'a> {
+pub(crate) enum TraceContext<'a> {
     /// The caller's `traceparent`.
     Given(&'a str),
     /// The id of a new trace.
     Fresh(u128),
 }
 
-impl Trace<'_> {
-    pub(crate) fn fresh() -> Self {
-        Trace::Fresh(rand::random())
+impl TraceContext<'_> {
+    pub(crate) fn with_random_id() -> Self {
+        TraceContext::Fresh(rand::random())
     }
 
     /// The value of `traceparent`.
     pub(crate) fn traceparent(self) -> String {
         let id = match self {
-            Trace::Given(parent) => return parent.to_owned(),
-            Trace::Fresh(id) => id.to_be_bytes(),
+            TraceContext::Given(parent) => return parent.to_owned(),
+            TraceContext::Fresh(id) => id.to_be_bytes(),
         };
         // This runs for every call, and a lookup table is twenty times faster than `format!`.
         const DIGITS: &[u8; 16] = b"0123456789abcdef";
@@ -44,12 +44,12 @@ impl Trace<'_> {
     /// The value of `tracestate`, or an empty text.
     pub(crate) fn tracestate(self) -> &'static str {
         match self {
-            Trace::Given(_) => "",
-            Trace::Fresh(_) => TRACESTATE_UNDECIDED,
+            TraceContext::Given(_) => "",
+            TraceContext::Fresh(_) => TRACESTATE_SAMPLING_UNDECIDED,
         }
     }
 
-    pub(crate) fn add_to(self, metadata: &mut MetadataMap) {
+    pub(crate) fn add_to_metadata(self, metadata: &mut MetadataMap) {
         if let Ok(mut value) = self.traceparent().parse::<MetadataValue<Ascii>>() {
             // Every trace id is different. Marking it as sensitive keeps it out of HTTP/2's header
             // tables, where it would displace headers that repeat.
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_traceparent_has_the_standard_form() {
-        let value = Trace::fresh().traceparent();
+        let value = TraceContext::with_random_id().traceparent();
         let parts: Vec<&str> = value.split('-').collect();
         assert_eq!(
             parts.iter().map(|part| part.len()).collect::<Vec<_>>(),
@@ -79,6 +79,6 @@ mod tests {
                 .bytes()
                 .all(|b| b == b'-' || b.is_ascii_digit() || (b'a'..=b'f').contains(&b))
         );
-        assert_ne!(value, Trace::fresh().traceparent());
+        assert_ne!(value, TraceContext::with_random_id().traceparent());
     }
 }

@@ -16,25 +16,25 @@ use tonic::{Code, Request, Status};
 
 use crate::call::LEADER_HINT_KEY;
 use crate::client::RESPONSE_BYTES_MAX;
-use crate::endpoints::{Endpoints, Target};
-use crate::near::{self, Attempt, NearbyNodes};
-use crate::trace::Trace;
+use crate::endpoints::{Endpoints, AttemptTarget};
+use crate::near::{self, NearbyAttempt, NearbyNodes};
+use crate::trace::TraceContext;
 
 /// How long a node that lacks the batch method gets only unbatched calls. After that, batching is
 /// tried again, because the node may have been upgraded.
-const NO_BATCH_SUPPORT_TTL: Duration = Duration::from_secs(60);
+const NO_BATCH_SUPPORT_CACHE_TTL: Duration = Duration::from_secs(60);
 /// A batch is abandoned this long after the latest deadline of its calls. By then, each call has
 /// timed out on its own.
 const BATCH_DEADLINE_GRACE: Duration = Duration::from_secs(1);
 
 /// The result of a batched call. `None`: it was not executed, and must be sent unbatched.
-type Reply = Option<Result<Bytes, Status>>;
+type BatchedCallReply = Option<Result<Bytes, Status>>;
 
 /// A call that waits for its batch to be sent.
 pub(super) struct QueuedCall {
     pub(super) call: v1::BatchedCall,
     pub(super) deadline: Instant,
-    pub(super) reply: oneshot::Sender<Reply>,
+    pub(super) reply: oneshot::Sender<BatchedCallReply>,
 }
 
 /// The nodes to which the batches of a lane go.
@@ -101,11 +101,11 @@ impl BatchRouter {
 
     /// Handles a node's refusal of a whole batch. Returns the error for each of its calls, or
     /// `None` if the calls must be resent unbatched.
-    fn handle_refusal(&self, address: String, status: Status) -> Option<Status> {
+    fn handle_batch_refusal(&self, address: String, status: Status) -> Option<Status> {
         if status.code() == Code::Unimplemented {
             self.unsupported
                 .lock()
-                .insert(address, Instant::now() + NO_BATCH_SUPPORT_TTL);
+                .insert(address, Instant::now() + NO_BATCH_SUPPORT_CACHE_TTL);
             return None;
         }
         // If the batch had no effect, resend the calls unbatched, so that each gets its own answer.
@@ -118,16 +118,16 @@ impl BatchRouter {
 struct BatchExchange<'r> {
     route: &'r BatchRouter,
     /// The reply channel of each call, by its index in the batch. `None` once it is answered.
-    replies: Vec<Option<oneshot::Sender<Reply>>>,
+    replies: Vec<Option<oneshot::Sender<BatchedCallReply>>>,
     /// Measures the node's latency from sending the batch to its first answer.
-    near: Option<Attempt<'r>>,
+    near: Option<NearbyAttempt<'r>>,
     unanswered: Option<oneshot::Sender<()>>,
 }
 
 impl BatchExchange<'_> {
     /// Runs the batch. The error is the status for all unanswered calls, or `None` to resend them
     /// unbatched.
-    async fn run(&mut self, target: Target, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
+    async fn run(&mut self, target: AttemptTarget, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
         let (route, identity) = (self.route, self.route.endpoints.identity());
         if route.lacks_batch_support(&target.address) {
             return Err(None);
@@ -135,13 +135,13 @@ impl BatchExchange<'_> {
         let mut request = Request::new(v1::BatchRequest { calls });
         // If no bearer token is available, resend the calls unbatched, so that each reports the
         // token error.
-        identity.add_to(request.metadata_mut()).map_err(|_| None)?;
-        Trace::fresh().add_to(request.metadata_mut());
+        identity.add_to_metadata(request.metadata_mut()).map_err(|_| None)?;
+        TraceContext::with_random_id().add_to_metadata(request.metadata_mut());
         let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = stub.batch(request).await;
         identity.learn_cluster_id(&opened);
         let mut answers = opened
-            .map_err(|status| route.handle_refusal(target.address, status))?
+            .map_err(|status| route.handle_batch_refusal(target.address, status))?
             .into_inner();
         // If the response stream breaks, the calls may have been executed. So drop any error
         // details that say they had no effect.

@@ -19,18 +19,18 @@ use super::exchange::{BatchRouter, QueuedCall};
 const BATCHES_IN_FLIGHT_MAX: usize = 2;
 /// The maximum time that an unanswered batch counts against the limit of batches in flight, because
 /// its node may be frozen. This also bounds how long a call waits in the queue.
-pub(super) const IN_FLIGHT_SLOT_TIMEOUT: Duration = Duration::from_millis(10);
+pub(super) const BATCH_SLOT_HOLD_TIME_MAX: Duration = Duration::from_millis(10);
 
-pub(super) struct Lane {
+pub(super) struct BatchLane {
     route: BatchRouter,
     slots: Semaphore,
     /// The number of calls in progress, batched or not.
     running: AtomicUsize,
-    queue: Mutex<Queue>,
+    queue: Mutex<LaneQueue>,
 }
 
 #[derive(Default)]
-struct Queue {
+struct LaneQueue {
     next: Batch,
     /// Whether a [`BatchSender`] will take the next batch.
     has_sender: bool,
@@ -56,9 +56,9 @@ impl Drop for InFlightGuard<'_> {
     }
 }
 
-impl Lane {
+impl BatchLane {
     pub(super) fn new(route: BatchRouter) -> Arc<Self> {
-        Arc::new(Lane {
+        Arc::new(BatchLane {
             route,
             slots: Semaphore::new(BATCHES_IN_FLIGHT_MAX),
             running: AtomicUsize::new(0),
@@ -104,7 +104,7 @@ impl Lane {
 /// The task that waits until another batch may be in flight, and then sends all queued calls as one
 /// batch.
 struct BatchSender {
-    lane: Arc<Lane>,
+    lane: Arc<BatchLane>,
     has_taken: bool,
 }
 
@@ -117,7 +117,7 @@ impl BatchSender {
         self.has_taken = true;
         let (unanswered, answered) = oneshot::channel();
         let keep_slot = async {
-            drop(tokio::time::timeout(IN_FLIGHT_SLOT_TIMEOUT, answered).await);
+            drop(tokio::time::timeout(BATCH_SLOT_HOLD_TIME_MAX, answered).await);
             drop(slot);
         };
         let send = self.lane.route.send(batch.calls, &batch.node, Some(unanswered));

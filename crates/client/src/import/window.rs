@@ -22,7 +22,7 @@ const WINDOW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Items without a result, oldest first.
 #[derive(Default)]
-pub(super) struct Window {
+pub(super) struct PendingItemWindow {
     items: VecDeque<PendingItem>,
     bytes: usize,
     /// The service's message size limit. It is known only after the service has refused a message
@@ -37,7 +37,7 @@ struct PendingItem {
     bytes: usize,
 }
 
-impl Window {
+impl PendingItemWindow {
     pub(super) fn len(&self) -> usize {
         self.items.len()
     }
@@ -69,7 +69,7 @@ impl Window {
     }
 
     /// Whether any item at position `from` or later has an etag or attributes to remove.
-    pub(super) fn has_edits(&self, from: usize) -> bool {
+    pub(super) fn has_etags_or_attribute_removals(&self, from: usize) -> bool {
         let mut items = self.items.range(from..);
         items.any(|PendingItem { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
     }
@@ -94,7 +94,7 @@ impl Window {
         let mut batches: Vec<v1::ImportBatch> = Vec::new();
         let mut bytes = 0;
         for waiting in self.items.range(from..) {
-            if self.local_rejection(waiting).is_some() {
+            if self.reason_to_reject_locally(waiting).is_some() {
                 continue;
             }
             bytes += waiting.bytes + MESSAGE_OVERHEAD_BYTES;
@@ -115,9 +115,9 @@ impl Window {
 
     /// If the service cannot return a result for the oldest item (too large, or its result has
     /// expired), creates one locally and removes the item from the window.
-    pub(super) fn take_local_result(&mut self) -> Option<v1::ImportItemResult> {
+    pub(super) fn pop_locally_rejected_item(&mut self) -> Option<v1::ImportItemResult> {
         let oldest = self.items.front()?;
-        let (code, reason, message) = self.local_rejection(oldest)?;
+        let (code, reason, message) = self.reason_to_reject_locally(oldest)?;
         let result = v1::ImportItemResult {
             index: oldest.item.index,
             code: code as i32,
@@ -130,7 +130,7 @@ impl Window {
         Some(result)
     }
 
-    fn local_rejection(&self, waiting: &PendingItem) -> Option<(Code, v1::Reason, String)> {
+    fn reason_to_reject_locally(&self, waiting: &PendingItem) -> Option<(Code, v1::Reason, String)> {
         if waiting.item.index <= self.forgotten_through {
             let message = "an earlier run completed this item, but its result is no longer known; check \
                            the account";
@@ -185,15 +185,15 @@ mod tests {
         }
     }
 
-    fn window_of_sizes(sizes: &[usize]) -> Window {
-        let mut window = Window::default();
+    fn window_of_sizes(sizes: &[usize]) -> PendingItemWindow {
+        let mut window = PendingItemWindow::default();
         for (at, bytes) in sizes.iter().enumerate() {
             window.push(item(at as u64 + 1, *bytes));
         }
         window
     }
 
-    fn batch_indexes(window: &Window, from: usize) -> Vec<Vec<u64>> {
+    fn batch_indexes(window: &PendingItemWindow, from: usize) -> Vec<Vec<u64>> {
         let indexes = |batch: v1::ImportBatch| batch.items.iter().map(|item| item.index).collect();
         window.batches(from).into_iter().map(indexes).collect()
     }
@@ -233,12 +233,12 @@ mod tests {
         );
         assert_eq!(batch_indexes(&window, 0), [[1, 3]]);
         assert_eq!(
-            window.take_local_result(),
+            window.pop_locally_rejected_item(),
             None,
             "the first comes from the service"
         );
         window.pop();
-        let refused = window.take_local_result().unwrap();
+        let refused = window.pop_locally_rejected_item().unwrap();
         assert_eq!((refused.index, refused.reason()), (2, v1::Reason::LimitExceeded));
         assert_eq!(window.oldest_index(), Some(3));
     }
@@ -256,15 +256,15 @@ mod tests {
         assert!(window.mark_expired_through(2));
         assert_eq!(batch_indexes(&window, 0), [[3]]);
         for index in [1, 2] {
-            let result = window.take_local_result().unwrap();
+            let result = window.pop_locally_rejected_item().unwrap();
             assert_eq!((result.index, result.code), (index, Code::Unknown as i32));
         }
-        assert_eq!(window.take_local_result(), None);
+        assert_eq!(window.pop_locally_rejected_item(), None);
     }
 
     #[test]
     fn there_is_room_for_one_item_of_any_size() {
-        let mut window = Window::default();
+        let mut window = PendingItemWindow::default();
         assert!(window.has_room(2));
         window.push(item(1, WINDOW_BYTES_MAX));
         assert!(!window.has_room(2));
