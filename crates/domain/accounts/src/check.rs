@@ -27,7 +27,7 @@ use unicode_segmentation::UnicodeSegmentation;
 pub use self::credential::credential_violations;
 use crate::limits::*;
 use crate::normalize::{
-    canonicalize_for_lookup, canonicalize_new_identifier, canonicalize_restored, check_issuer,
+    canonicalize_for_lookup, canonicalize_new_identifier, canonicalize_restored_identifier, check_issuer,
 };
 use crate::{
     ChangeIdentifiers, Context, IdentifierChange, IdentifierRef, NewAccount, NewAttribute, NewIdentifier,
@@ -36,7 +36,7 @@ use crate::{
 
 /// An identifier in a request.
 #[derive(Clone)]
-pub(crate) struct IdentifierArg<'a> {
+pub(crate) struct RequestedIdentifier<'a> {
     pub(crate) canonical: CanonicalIdentifier,
     /// The value as the caller typed it.
     pub(crate) value: &'a str,
@@ -51,7 +51,7 @@ pub(crate) struct IdentifierArg<'a> {
 /// An identifier that the request adds.
 #[derive(Clone)]
 pub(crate) struct IdentifierToAdd<'a> {
-    pub(crate) named: IdentifierArg<'a>,
+    pub(crate) named: RequestedIdentifier<'a>,
     pub(crate) new: &'a NewIdentifier,
     /// The index of the identifier, or of the change that adds it, in the request's list. A refusal
     /// reports this index.
@@ -62,16 +62,16 @@ pub(crate) struct IdentifierToAdd<'a> {
 pub(crate) enum CheckedIdentifierChange<'a> {
     Add(IdentifierToAdd<'a>),
     Remove {
-        old: IdentifierArg<'a>,
+        old: RequestedIdentifier<'a>,
         index: u32,
     },
     Replace {
-        old: IdentifierArg<'a>,
+        old: RequestedIdentifier<'a>,
         new: Box<IdentifierToAdd<'a>>,
     },
     Move {
         from: &'a AccountId,
-        moved: IdentifierArg<'a>,
+        moved: RequestedIdentifier<'a>,
         index: u32,
     },
 }
@@ -293,7 +293,7 @@ impl<'a> Check<'a> {
         }
         self.check_issuer(path, new.kind, &new.issuer)?;
         let canonicalize = match self.restores {
-            true => canonicalize_restored,
+            true => canonicalize_restored_identifier,
             false => canonicalize_new_identifier,
         };
         let canonical = canonicalize(new, &self.ctx.realm.config)
@@ -303,9 +303,9 @@ impl<'a> Check<'a> {
         let given = new.canonical.as_ref().map(|given| &given.text);
         let match_canonical_only = new.kind == IdentifierKind::Phone && given == Some(&canonical.text);
         Some(IdentifierToAdd {
-            named: IdentifierArg {
+            named: RequestedIdentifier {
                 match_canonical_only,
-                ..self.identifier_arg(canonical, &new.value)
+                ..self.requested_identifier(canonical, &new.value)
             },
             new,
             index: at as u32,
@@ -316,16 +316,16 @@ impl<'a> Check<'a> {
         &mut self,
         path: &dyn fmt::Display,
         old: &'a IdentifierRef,
-    ) -> Option<IdentifierArg<'a>> {
+    ) -> Option<RequestedIdentifier<'a>> {
         self.check_issuer(path, old.kind, &old.issuer)?;
         let canonical = canonicalize_for_lookup(old, &self.ctx.realm.config)
             .map_err(|why| self.reject_identifier(path, "value", old.kind, &why))
             .ok()?;
-        Some(self.identifier_arg(canonical, &old.value))
+        Some(self.requested_identifier(canonical, &old.value))
     }
 
-    fn identifier_arg(&self, canonical: CanonicalIdentifier, value: &'a str) -> IdentifierArg<'a> {
-        IdentifierArg {
+    fn requested_identifier(&self, canonical: CanonicalIdentifier, value: &'a str) -> RequestedIdentifier<'a> {
+        RequestedIdentifier {
             canonical,
             value,
             match_canonical_only: false,
@@ -342,7 +342,7 @@ impl<'a> Check<'a> {
     fn reject_identifier(&mut self, path: &dyn fmt::Display, field: &str, kind: IdentifierKind, why: &str) {
         self.violations.push(FieldViolation::new(
             format!("{path}.{field}"),
-            with_identifier_kind(kind, why),
+            message_with_identifier_kind(kind, why),
         ));
     }
 
@@ -464,7 +464,7 @@ impl<'a> Check<'a> {
             self.require_at_most(
                 format_args!("{path}[\"{name}\"].source"),
                 attribute.source.len(),
-                SOURCE_BYTES_MAX,
+                ATTRIBUTE_SOURCE_BYTES_MAX,
                 "bytes",
             );
             self.check_attribute(format_args!("{path}[\"{name}\"]"), &attribute.value);
@@ -514,7 +514,7 @@ impl<'a> Check<'a> {
 
 /// Adds the identifier's kind to a violation message. The field path has only a list index, which
 /// means nothing to a person who typed the identifier into a form.
-fn with_identifier_kind(kind: IdentifierKind, what: &str) -> String {
+fn message_with_identifier_kind(kind: IdentifierKind, what: &str) -> String {
     format!("{what} ({})", kind.name())
 }
 

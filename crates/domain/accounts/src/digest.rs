@@ -66,11 +66,11 @@ impl DigestInput {
                 self.put_update(update);
             }
             Operation::ChangeIdentifiers(change) => {
-                self.put_tagged_etag(4, change.etag.as_deref());
+                self.put_tag_and_etag(4, change.etag.as_deref());
                 self.put_list(&change.changes, Self::put_identifier_change);
             }
-            Operation::Delete { etag } => self.put_tagged_etag(5, etag.as_deref()),
-            Operation::Undelete { etag } => self.put_tagged_etag(6, etag.as_deref()),
+            Operation::Delete { etag } => self.put_tag_and_etag(5, etag.as_deref()),
+            Operation::Undelete { etag } => self.put_tag_and_etag(6, etag.as_deref()),
             Operation::Purge { deadline } => {
                 self.put_tag(7);
                 self.put_number(deadline.0);
@@ -120,7 +120,7 @@ impl DigestInput {
         }
     }
 
-    fn put_tagged_etag(&mut self, tag: u8, etag: Option<&str>) {
+    fn put_tag_and_etag(&mut self, tag: u8, etag: Option<&str>) {
         self.put_tag(tag);
         self.put_option(etag, Self::put_text);
     }
@@ -129,13 +129,13 @@ impl DigestInput {
     /// operation's tag, and is hashed only if set, so that older requests keep their digests.
     fn put_optional_etag(&mut self, etag: Option<&str>) {
         if etag.is_some() {
-            self.put_tagged_etag(80, etag);
+            self.put_tag_and_etag(80, etag);
         }
     }
 
     fn put_import_edit(&mut self, edit: &ImportEdit) {
         if *edit != ImportEdit::default() {
-            self.put_tagged_etag(81, edit.etag.as_deref());
+            self.put_tag_and_etag(81, edit.etag.as_deref());
             self.put_list(&edit.remove_attributes, |hash, name| hash.put_text(name));
         }
     }

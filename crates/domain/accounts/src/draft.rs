@@ -11,7 +11,7 @@ use holdfast_types::{
 };
 
 use crate::check::Check;
-use crate::items::WorkingSet;
+use crate::items::ItemWorkingSet;
 use crate::limits::RECORD_BYTES_MAX;
 use crate::{
     ChangeKind, Claim, Context, ItemKey, ItemStepResults, Kind, Lifecycle, Operation, Outcome, Plan, Request,
@@ -90,14 +90,14 @@ impl AccountEffect {
     }
 
     /// A change that concerns an identifier of this kind, but leaves the account's record as it is.
-    pub(crate) fn about(kind: ChangeKind, account: Account, identifier: IdentifierKind) -> Self {
+    pub(crate) fn for_identifier_event(kind: ChangeKind, account: Account, identifier: IdentifierKind) -> Self {
         AccountEffect {
             about: Some(identifier),
             ..AccountEffect::new(kind, Some(account.clone()), account)
         }
     }
 
-    pub(crate) fn none(account: Account) -> Self {
+    pub(crate) fn unchanged_account(account: Account) -> Self {
         AccountEffect {
             before: None,
             after: account,
@@ -133,7 +133,7 @@ pub(crate) struct PlanDraft<'a, V: View> {
     /// The accounts whose sessions the plan ends explicitly, regardless of how their records
     /// change.
     sessions_ended: BTreeSet<AccountId>,
-    pub(crate) working_set: WorkingSet,
+    pub(crate) working_set: ItemWorkingSet,
     /// See [`Plan::protective_bytes`].
     pub(crate) protective_bytes: i64,
     /// See [`Plan::valid_until`].
@@ -158,7 +158,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
             growth: BTreeMap::new(),
             erasures: Vec::new(),
             sessions_ended: BTreeSet::new(),
-            working_set: WorkingSet::default(),
+            working_set: ItemWorkingSet::default(),
             protective_bytes: 0,
             valid_until: None,
             taken: Vec::new(),
@@ -167,13 +167,13 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Reads a stored row, or `None`, and adds a guard for it to the plan.
-    pub(crate) fn find<K: Kind>(&mut self, key: &K::Key) -> OpResult<Option<K::Value>, V> {
-        self.find_with_view_error::<K>(key).map_err(OperationError::View)
+    pub(crate) fn find_row<K: Kind>(&mut self, key: &K::Key) -> OpResult<Option<K::Value>, V> {
+        self.find_row_with_view_error::<K>(key).map_err(OperationError::View)
     }
 
-    /// Like [`Self::find`], but an absent row yields the default (empty) value.
+    /// Like [`Self::find_row`], but an absent row yields the default (empty) value.
     pub(crate) fn read_or_default<K: Kind<Value: Default>>(&mut self, key: &K::Key) -> OpResult<K::Value, V> {
-        Ok(self.find::<K>(key)?.unwrap_or_default())
+        Ok(self.find_row::<K>(key)?.unwrap_or_default())
     }
 
     /// Like `read_or_default`, but includes the plan's pending writes.
@@ -187,8 +187,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
         }
     }
 
-    /// Like [`Self::find`], but returns the view's own error type instead of an operation's.
-    pub(crate) fn find_with_view_error<K: Kind>(
+    /// Like [`Self::find_row`], but returns the view's own error type instead of an operation's.
+    pub(crate) fn find_row_with_view_error<K: Kind>(
         &mut self,
         key: &K::Key,
     ) -> Result<Option<K::Value>, V::Error> {
@@ -204,7 +204,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// The account with this id, or its tombstone if it was purged.
     pub(crate) fn account_by_id(&mut self, id: &AccountId) -> OpResult<Option<Account>, V> {
-        self.find::<kind::Account>(id)
+        self.find_row::<kind::Account>(id)
     }
 
     /// Reads an account's state and revision, and adds a guard. The result may lack the personal
@@ -215,7 +215,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     pub(crate) fn claim(&mut self, identifier: &CanonicalIdentifier) -> OpResult<Option<Claim>, V> {
-        self.find::<kind::Claim>(identifier)
+        self.find_row::<kind::Claim>(identifier)
     }
 
     /// Whether the plan already writes this claim.
@@ -229,14 +229,14 @@ impl<'a, V: View> PlanDraft<'a, V> {
     /// normalisation rules), without adding a guard. No guard is needed: an account that takes an
     /// identifier in an older form also writes the claim on the current form. So if two plans take
     /// the same identifier, each has a guard on a claim that the other plan writes.
-    pub(crate) fn peek_claim(&self, form: &CanonicalIdentifier) -> OpResult<Option<Claim>, V> {
+    pub(crate) fn read_claim_unguarded(&self, form: &CanonicalIdentifier) -> OpResult<Option<Claim>, V> {
         let row = self.view.claim(form).map_err(OperationError::View)?;
         Ok(row.map(|row| row.value))
     }
 
     /// Reads another account without making the plan depend on it (no guard). It is used only to
     /// inspect the owner of a claim.
-    pub(crate) fn peek_account(&self, id: &AccountId) -> OpResult<Option<Account>, V> {
+    pub(crate) fn read_account_unguarded(&self, id: &AccountId) -> OpResult<Option<Account>, V> {
         let row = self.view.account(id).map_err(OperationError::View)?;
         Ok(row.map(|row| row.value))
     }
@@ -386,7 +386,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
     }
 
     /// Writes or deletes a row that nothing else in the plan writes.
-    pub(crate) fn write_once(&mut self, key: RowKey, row: Option<Row>) {
+    pub(crate) fn append_write(&mut self, key: RowKey, row: Option<Row>) {
         self.writes.push((key, row));
     }
 
@@ -399,7 +399,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
         self.protective_bytes = 0;
         self.erasures.clear();
         self.sessions_ended.clear();
-        self.working_set = WorkingSet::default();
+        self.working_set = ItemWorkingSet::default();
         self.taken.clear();
     }
 

@@ -6,7 +6,7 @@ use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, Reque
 use crate::digest::digest;
 use crate::draft::{AccountEffect, OpResult, OperationError, OtherAccountChange, PlanDraft};
 use crate::limits::{ATTRIBUTES_MAX, CLOCK_SKEW_MS_MAX};
-use crate::lookup::stored_id;
+use crate::lookup::stored_spelling_of_id;
 use crate::size::record_bytes;
 use crate::{
     ChangeEvent, ChangeKind, Context, EvaluateError, Evaluation, ImportAction, Lifecycle, MirrorRequest,
@@ -33,22 +33,22 @@ pub fn evaluate<V: View>(
     if let Operation::Restore { .. } | Operation::Privacy(Privacy::PurgeAgain | Privacy::GiveUp(_)) =
         request.operation
     {
-        return evaluate_with_stored_id(view, ctx, request);
+        return evaluate_with_stored_id_spelling(view, ctx, request);
     }
-    match stored_id(view, &request.account).map_err(EvaluateError::View)? {
+    match stored_spelling_of_id(view, &request.account).map_err(EvaluateError::View)? {
         Some(id) if id != request.account => {
             let request = Request {
                 account: id,
                 ..request.clone()
             };
-            evaluate_with_stored_id(view, ctx, &request)
+            evaluate_with_stored_id_spelling(view, ctx, &request)
         }
-        _ => evaluate_with_stored_id(view, ctx, request),
+        _ => evaluate_with_stored_id_spelling(view, ctx, request),
     }
 }
 
 /// Evaluates a request whose account id is already spelled as it is, or will be, stored.
-fn evaluate_with_stored_id<V: View>(
+fn evaluate_with_stored_id_spelling<V: View>(
     view: &V,
     ctx: &Context<'_>,
     request: &Request,
@@ -61,7 +61,7 @@ fn evaluate_with_stored_id<V: View>(
     let record_key = RequestKey::of(request).map(|key| (key, digest(ctx.realm, request)));
     if let Some((key, digest)) = &record_key {
         match draft
-            .find_with_view_error::<kind::Request>(key)
+            .find_row_with_view_error::<kind::Request>(key)
             .map_err(EvaluateError::View)?
         {
             Some(record) if record.digest == *digest || planted!("digest-of-request-ignored") => {
@@ -76,7 +76,7 @@ fn evaluate_with_stored_id<V: View>(
         }
     }
     let (outcome, events, account_after) =
-        match run_operation(&mut draft).and_then(|effect| write_effect(&mut draft, effect)) {
+        match run_operation(&mut draft).and_then(|effect| write_changes_and_side_effects(&mut draft, effect)) {
             Ok(completed) => completed,
             Err(OperationError::Refused(refusal)) => {
                 draft.discard_writes();
@@ -110,7 +110,7 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
     draft.check.validate_actor(&request.actor);
     let kept = request.operation.kept_session();
     draft.check.validate_kept_session(kept.map(|kept| &kept.place));
-    mirrored::check_mirror_allows(&draft.ctx.realm.config, request)?;
+    mirrored::check_request_allowed_by_mirror_state(&draft.ctx.realm.config, request)?;
     let effect = match &request.operation {
         Operation::Create(account) => operation::create(draft, account),
         Operation::Import { mode, account, edit } => operation::import(draft, *mode, account, edit),
@@ -134,10 +134,10 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
         }
         Operation::RecordLogin(login) => operation::record_login(draft, login),
         Operation::Identifier(operation) => operation::run_identifier_operation(draft, operation),
-        Operation::Lifecycle(change) => operation::run_lifecycle(draft, change),
+        Operation::Lifecycle(change) => operation::run_lifecycle_change(draft, change),
         Operation::Transact(transaction) => operation::transact(draft, transaction),
         Operation::Tidy(step) => operation::clean_up_items(draft, step),
-        Operation::Expire(step) => operation::expire(draft, step),
+        Operation::Expire(step) => operation::expire_realm_items(draft, step),
         Operation::ExpireSession { place, deadline } => operation::expire_session(draft, place, *deadline),
         Operation::Privacy(change) => operation::run_privacy_change(draft, change),
     }?;
@@ -155,7 +155,7 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
             })
     );
     if effect.kind.is_some() && !is_exempt {
-        check_limits(effect.before.as_ref(), &effect.after, draft.record_bytes_max())?;
+        check_account_limits(effect.before.as_ref(), &effect.after, draft.record_bytes_max())?;
     }
     Ok(effect)
 }
@@ -164,7 +164,7 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
 type OperationResult = (Outcome, Vec<ChangeEvent>, Option<Account>);
 
 /// Writes the accounts that the operation changed, and the side effects of those changes.
-fn write_effect<V: View>(
+fn write_changes_and_side_effects<V: View>(
     draft: &mut PlanDraft<'_, V>,
     effect: AccountEffect,
 ) -> OpResult<OperationResult, V> {
@@ -187,8 +187,8 @@ fn write_effect<V: View>(
     });
     let mut events = Vec::new();
     if let Some(kind) = kind {
-        events = write_accounts(draft, kind, before.as_ref(), &mut after, about)?;
-        crate::items::keep_session(draft, &after)?;
+        events = write_changed_accounts(draft, kind, before.as_ref(), &mut after, about)?;
+        crate::items::keep_requested_session_valid(draft, &after)?;
     } else if items.is_some() {
         events = write_other_accounts(draft)?;
     }
@@ -214,7 +214,7 @@ fn write_effect<V: View>(
 }
 
 /// Writes the request's account and those that lose identifiers to it, and returns their events.
-fn write_accounts<V: View>(
+fn write_changed_accounts<V: View>(
     draft: &mut PlanDraft<'_, V>,
     kind: ChangeKind,
     before: Option<&Account>,
@@ -225,7 +225,7 @@ fn write_accounts<V: View>(
     // log never has two accounts with the same identifier.
     let mut events = write_other_accounts(draft)?;
     let mut event = write_account(draft, kind, before, after, about)?;
-    if kind.has_two_accounts() {
+    if kind.involves_two_accounts() {
         event.other_account = events.first().map(|other| other.account.clone());
     }
     events.push(event);
@@ -236,14 +236,14 @@ fn write_accounts<V: View>(
 fn write_other_accounts<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Vec<ChangeEvent>, V> {
     let account = &draft.request.account;
     let mut events = Vec::new();
-    for other in draft.take_other_accounts() {
+    for other in draft.take_other_account_changes() {
         let OtherAccountChange {
             kind,
             before,
             mut after,
         } = other;
         let mut event = write_account(draft, kind, Some(&before), &mut after, None)?;
-        event.other_account = kind.has_two_accounts().then(|| account.clone());
+        event.other_account = kind.involves_two_accounts().then(|| account.clone());
         events.push(event);
     }
     Ok(events)
@@ -295,7 +295,7 @@ fn write_account<V: View>(
 
 /// Refuses an account with too many attributes, and a record that has grown beyond its limit. A
 /// record that is too large because the limit was lowered may still shrink.
-pub(crate) fn check_limits(
+pub(crate) fn check_account_limits(
     before: Option<&Account>,
     after: &Account,
     record_bytes_max: u64,

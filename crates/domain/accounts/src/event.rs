@@ -83,7 +83,7 @@ pub enum ChangeKind {
 impl ChangeKind {
     /// Whether this kind of change involves two accounts, so that each event names the other
     /// account.
-    pub(crate) fn has_two_accounts(self) -> bool {
+    pub(crate) fn involves_two_accounts(self) -> bool {
         matches!(self, ChangeKind::Merged | ChangeKind::MergeUndone)
     }
 }
@@ -126,15 +126,15 @@ pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &
 /// The kinds of the identifiers in which two states of an account differ.
 pub(crate) fn changed_identifier_kinds(before: Option<&Account>, after: &Account) -> Vec<IdentifierKind> {
     let before = before.map_or(&[][..], |before| &before.identifiers);
-    let removed = kinds_only_in(before, &after.identifiers);
-    let mut kinds: Vec<_> = removed.chain(kinds_only_in(&after.identifiers, before)).collect();
+    let removed = kinds_only_in_first(before, &after.identifiers);
+    let mut kinds: Vec<_> = removed.chain(kinds_only_in_first(&after.identifiers, before)).collect();
     kinds.sort_unstable();
     kinds.dedup();
     kinds
 }
 
 /// The kinds of the identifiers that are in the first list and not in the second.
-fn kinds_only_in(one: &[Identifier], other: &[Identifier]) -> impl Iterator<Item = IdentifierKind> {
+fn kinds_only_in_first(one: &[Identifier], other: &[Identifier]) -> impl Iterator<Item = IdentifierKind> {
     let differing = one.iter().filter(move |identifier| !other.contains(identifier));
     differing.map(|identifier| identifier.canonical.kind)
 }

@@ -1,8 +1,9 @@
 //! The list of an account's identifiers, and the claims on them. A claim is the row that reserves
 //! an identifier for one account.
 //!
-//! An operation only describes the new list, and [`IdentifierList::finish`] changes the claims to
-//! match. Claims are written nowhere else, so they cannot contradict the accounts.
+//! An operation only describes the new list, and [`IdentifierList::finish_and_update_claims`]
+//! changes the claims to match. Claims are written nowhere else, so they cannot contradict the
+//! accounts.
 
 use std::collections::BTreeMap;
 
@@ -11,18 +12,18 @@ use holdfast_types::{
     CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, Millis, Realm, Refusal, Verification,
 };
 
-use crate::check::{IdentifierArg, IdentifierToAdd};
+use crate::check::{RequestedIdentifier, IdentifierToAdd};
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{
-    current_form, is_legacy_form, is_same_identifier, is_same_mailbox, legacy_form_as_typed,
+    current_canonical_form, is_legacy_form, is_same_identifier, is_same_mailbox, legacy_form_as_typed,
     other_legacy_forms,
 };
 use crate::operation::check_count_limit;
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
 
 /// The new list of an account's identifiers, while an operation builds it.
-/// [`IdentifierList::finish`] chooses the primary ones.
+/// [`IdentifierList::finish_and_update_claims`] chooses the primary ones.
 #[derive(Default)]
 pub(crate) struct IdentifierList {
     entries: Vec<IdentifierEntry>,
@@ -111,7 +112,7 @@ impl IdentifierList {
     }
 
     /// Removes an identifier. `None` if it is not in the list.
-    pub(crate) fn remove(&mut self, named: &IdentifierArg<'_>) -> Option<Identifier> {
+    pub(crate) fn remove(&mut self, named: &RequestedIdentifier<'_>) -> Option<Identifier> {
         let at = self.position(named)?;
         Some(self.entries.remove(at).identifier)
     }
@@ -126,13 +127,13 @@ impl IdentifierList {
     }
 
     /// Whether the list contains the identifier.
-    pub(crate) fn contains(&self, named: &IdentifierArg<'_>) -> bool {
+    pub(crate) fn contains(&self, named: &RequestedIdentifier<'_>) -> bool {
         self.position(named).is_some()
     }
 
     /// The position of the identifier that a request names. An exact spelling takes precedence over
     /// an equivalent one.
-    fn position(&self, named: &IdentifierArg<'_>) -> Option<usize> {
+    fn position(&self, named: &RequestedIdentifier<'_>) -> Option<usize> {
         let identifiers = || self.entries.iter().map(|entry| &entry.identifier);
         identifiers()
             .position(|identifier| named.is_spelt_like(identifier))
@@ -141,7 +142,7 @@ impl IdentifierList {
 
     /// Chooses the primary identifiers, sorts the list, and updates the claims. `before` is the
     /// account's current list.
-    pub(crate) fn finish<V: View>(
+    pub(crate) fn finish_and_update_claims<V: View>(
         mut self,
         draft: &mut PlanDraft<'_, V>,
         before: &[Identifier],
@@ -157,7 +158,7 @@ impl IdentifierList {
 
     /// The identifiers that remain after another account has taken some. No claims are updated,
     /// because the other account takes them over.
-    pub(crate) fn into_remaining(mut self) -> Vec<Identifier> {
+    pub(crate) fn into_remaining_identifiers(mut self) -> Vec<Identifier> {
         self.choose_primaries();
         self.entries.into_iter().map(|entry| entry.identifier).collect()
     }
@@ -209,7 +210,7 @@ impl IdentifierList {
             release_claim(draft, &identifier.canonical)?;
         }
         taken.retain(|taken| is_legacy_form(&taken.canonical));
-        record_oldest_normalizer(draft, &taken);
+        record_oldest_normalizer_version(draft, &taken);
         // For identifiers in an older canonical form, also write the claim on the current form.
         // This comes last, because the account may have taken the current form too. That claim has
         // then been written already, and a plan may write each row only once.
@@ -220,7 +221,7 @@ impl IdentifierList {
     }
 }
 
-impl IdentifierArg<'_> {
+impl RequestedIdentifier<'_> {
     /// Whether the request refers to the stored identifier. The stored spelling always matches,
     /// even if the current rules normalise it differently.
     fn refers_to(&self, stored: &Identifier) -> bool {
@@ -284,7 +285,7 @@ fn acquire_claim<V: View>(
         Some(_) => reached!("claim.quarantine-over"),
         None => {}
     }
-    if has_other_owner_in_another_form(draft, identifier)? {
+    if is_claimed_in_other_canonical_form(draft, identifier)? {
         reached!("claim.in-an-older-form");
         return Err(OperationError::Refused(Refusal::IdentifierUnavailable {
             kind: identifier.canonical.kind,
@@ -309,7 +310,7 @@ fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bo
             Operation::Identifier(IdentifierOperation::RedeemCode(redemption)),
             ClaimState::Quarantined { .. },
         ) if redemption.purpose == CodePurpose::Return => {
-            let former = draft.peek_account(&claim.owner)?;
+            let former = draft.read_account_unguarded(&claim.owner)?;
             Ok(former.is_none_or(|former| former.restrictions.is_empty() && former.legal_holds.is_empty()))
         }
         _ => Ok(false),
@@ -337,7 +338,7 @@ fn try_take_identifier_from_owner<V: View>(
             Operation::Restore { .. } | Operation::Mirror(_)
         );
     if displaces {
-        draft.displace_identifier(&claim.owner, &identifier.canonical)?;
+        draft.take_unverified_identifier_from(&claim.owner, &identifier.canonical)?;
     }
     Ok(displaces)
 }
@@ -345,13 +346,13 @@ fn try_take_identifier_from_owner<V: View>(
 /// Whether another account has claimed the same identifier in a different canonical form, from
 /// older or newer normalisation rules. Restores are an exception: two accounts may share an
 /// identifier if older rules considered their spellings different.
-fn has_other_owner_in_another_form<V: View>(
+fn is_claimed_in_other_canonical_form<V: View>(
     draft: &mut PlanDraft<'_, V>,
     identifier: &Identifier,
 ) -> OpResult<bool, V> {
     let realm = draft.ctx.realm;
     let config = &realm.config;
-    let named = current_form(identifier, config);
+    let named = current_canonical_form(identifier, config);
     let is_restored = is_legacy_form(&identifier.canonical);
     let mut forms = match is_restored {
         true => vec![named.clone()],
@@ -360,7 +361,7 @@ fn has_other_owner_in_another_form<V: View>(
     forms.extend(legacy_form_as_typed(&identifier.value, &named, realm).filter(|_| !is_restored));
     forms.retain(|form| form.text != identifier.canonical.text);
     for form in forms {
-        let Some(claim) = draft.peek_claim(&form)? else {
+        let Some(claim) = draft.read_claim_unguarded(&form)? else {
             continue;
         };
         let account = &draft.request.account;
@@ -372,7 +373,7 @@ fn has_other_owner_in_another_form<V: View>(
         }
         let is_it = match claim.state {
             ClaimState::Held { .. } => {
-                let owner = draft.peek_account(&claim.owner)?;
+                let owner = draft.read_account_unguarded(&claim.owner)?;
                 let mut listed = owner.iter().flat_map(|owner| &owner.identifiers);
                 listed.any(|listed| {
                     listed.canonical.text == form.text
@@ -397,7 +398,7 @@ fn has_other_owner_in_another_form<V: View>(
 /// Marks the realm as having identifiers in older canonical forms, so that later claims and lookups
 /// check those forms too. Every plan has a guard on the realm's row, so a plan that was evaluated
 /// before this change fails its guard and is evaluated again.
-fn record_oldest_normalizer<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Identifier]) {
+fn record_oldest_normalizer_version<V: View>(draft: &mut PlanDraft<'_, V>, taken: &[&Identifier]) {
     let realm = draft.ctx.realm;
     let oldest = taken.iter().map(|taken| taken.canonical.normalizer).min();
     if let Some(oldest_normalizer) = oldest.filter(|oldest| *oldest < realm.oldest_normalizer) {
@@ -420,7 +421,7 @@ fn touch_claim_on_current_form<V: View>(
     draft: &mut PlanDraft<'_, V>,
     identifier: &Identifier,
 ) -> OpResult<(), V> {
-    let form = current_form(identifier, &draft.ctx.realm.config);
+    let form = current_canonical_form(identifier, &draft.ctx.realm.config);
     if draft.writes_claim(&form) {
         return Ok(());
     }
@@ -521,7 +522,7 @@ mod tests {
             let list = IdentifierList {
                 entries: entries.map(entry).into(),
             };
-            let primary: Vec<bool> = list.into_remaining().iter().map(|kept| kept.primary).collect();
+            let primary: Vec<bool> = list.into_remaining_identifiers().iter().map(|kept| kept.primary).collect();
             assert_eq!(primary, [expected == 0, expected == 1], "{why}");
         }
     }

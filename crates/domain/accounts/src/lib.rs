@@ -109,7 +109,7 @@ pub use request::{
     SessionAction, SourceRow, StepPath, Transaction, UndecryptableData, Update, UsedCredential,
 };
 pub use retention::{ExpiredByRetention, expired, expired_attributes};
-pub use rows::{DueKey, ExpiryKey, HeldKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};
+pub use rows::{DueKey, ExpiryKey, HeldRevisionKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};
 pub use search::{
     IndexedValue, Search, SearchPredicate, indexed_values, normalize_search_text, search_field,
 };

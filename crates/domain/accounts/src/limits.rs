@@ -22,7 +22,7 @@ pub const RESTRICTIONS_MAX: usize = 32;
 /// Maximum number of legal holds of an account.
 pub const LEGAL_HOLDS_MAX: usize = 32;
 /// Maximum number of merges into one account that can still be undone.
-pub const MERGES_MAX: usize = 8;
+pub const UNDOABLE_MERGES_MAX: usize = 8;
 /// Maximum length of a case reference.
 pub const CASE_REFERENCE_BYTES_MAX: usize = 256;
 /// Maximum number of strings in one attribute.
@@ -40,7 +40,7 @@ pub const TIME_ZONE_BYTES_MAX: usize = 64;
 /// methods.
 pub const NAME_BYTES_MAX: usize = 63;
 /// Maximum length of an attribute's `source`, the name of the system that supplied its value.
-pub const SOURCE_BYTES_MAX: usize = 128;
+pub const ATTRIBUTE_SOURCE_BYTES_MAX: usize = 128;
 /// Maximum length of an identifier, as typed and in its canonical form. Scripts differ: a user name
 /// of 64 characters takes 64 bytes in English, and can take 768 in Hindi.
 pub const IDENTIFIER_BYTES_MAX: usize = 1_024;
@@ -76,7 +76,7 @@ pub const PASSKEY_TRANSPORTS_MAX: usize = 8;
 pub const TOTP_SECRET_BYTES: std::ops::RangeInclusive<usize> = 10..=128;
 /// Successful logins with the same method are written at most once in this many milliseconds, so
 /// that frequent logins to one account do not rewrite its row each time.
-pub const LOGIN_WRITE_INTERVAL_MS: u64 = 60_000;
+pub const LOGIN_ACTIVITY_WRITE_INTERVAL_MS: u64 = 60_000;
 /// The longest lockout after failed logins: 365 days, in milliseconds.
 pub const LOGIN_LOCKOUT_MS_MAX: u64 = 365 * 86_400_000;
 /// Maximum number of recovery codes of an account.

@@ -70,7 +70,7 @@ pub fn look_up<V: View>(
             (Some(matched), Some(account))
                 if !recheck
                     || is_same_identifier(&matched, named, config)
-                        && is_findable(&matched, login_only, config) =>
+                        && is_visible_to_lookup(&matched, login_only, config) =>
             {
                 return Ok(LookupResult::Found(Box::new(account), matched));
             }
@@ -163,7 +163,7 @@ fn find_identifier<'a>(account: &'a Account, identifier: &CanonicalIdentifier) -
     identifiers.find(|listed| listed.canonical.claim_bytes() == bytes)
 }
 
-fn is_findable(identifier: &Identifier, login_only: bool, config: &RealmConfig) -> bool {
+fn is_visible_to_lookup(identifier: &Identifier, login_only: bool, config: &RealmConfig) -> bool {
     let is_known = match config.unverified {
         UnverifiedPolicy::LookupAndHold => true,
         UnverifiedPolicy::HoldOnly => identifier.verification.is_some(),
@@ -223,7 +223,7 @@ pub fn clear_obsolete_undo_time<V: View>(view: &V, mut account: Account) -> Resu
 /// If a row cannot be read.
 pub fn find_final_survivor<V: View>(view: &V, id: &AccountId) -> Result<Option<Account>, V::Error> {
     let (mut id, mut seen) = (
-        stored_id(view, id)?.unwrap_or_else(|| id.clone()),
+        stored_spelling_of_id(view, id)?.unwrap_or_else(|| id.clone()),
         BTreeSet::new(),
     );
     while let Some(Versioned { value: account, .. }) = view.account_header(&id)? {
@@ -238,7 +238,7 @@ pub fn find_final_survivor<V: View>(view: &V, id: &AccountId) -> Result<Option<A
 
 /// The spelling under which this account id is stored, or would be if the account were created.
 /// `None` if the id has only one spelling.
-pub(crate) fn stored_id<V: View>(view: &V, id: &AccountId) -> Result<Option<AccountId>, V::Error> {
+pub(crate) fn stored_spelling_of_id<V: View>(view: &V, id: &AccountId) -> Result<Option<AccountId>, V::Error> {
     let others = id.other_spellings();
     if others.is_empty() {
         return Ok(None);

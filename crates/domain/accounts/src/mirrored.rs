@@ -9,7 +9,7 @@ use holdfast_types::{RealmConfig, Refusal, Rejection};
 use crate::draft::OperationError;
 use crate::{Lifecycle, MirrorRequest, Operation, Privacy, Request};
 
-pub(crate) fn check_mirror_allows<E>(
+pub(crate) fn check_request_allowed_by_mirror_state<E>(
     config: &RealmConfig,
     request: &Request,
 ) -> Result<(), OperationError<E>> {

@@ -23,7 +23,7 @@ pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
 }
 
 fn collection_violation((name, rules): (&String, &Collection)) -> Option<FieldViolation> {
-    let (field, why) = session_violation(rules).or_else(|| realm_owned_violation(rules))?;
+    let (field, why) = session_violation(rules).or_else(|| realm_collection_violation(rules))?;
     Some(FieldViolation::new(
         format!("realm.config.collections[\"{name}\"].{field}"),
         why,
@@ -65,7 +65,7 @@ fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)>
 }
 
 /// The invalid field of a collection that the realm owns and the reason, if any.
-fn realm_owned_violation(rules: &Collection) -> Option<(&'static str, &'static str)> {
+fn realm_collection_violation(rules: &Collection) -> Option<(&'static str, &'static str)> {
     const TTL_REQUIRED_MESSAGE: &str = "is required, or `ttl_max`, because no purge of a person reaches the realm's \
         items; if none is about a person, declare `no_personal_data` instead";
     Some(match (rules.ttl_max_ms(), rules.of_realm?.no_personal_data) {

@@ -38,7 +38,7 @@ pub fn expired<V: View>(
     } = account;
     if let Some(limit) = inactivity_cutoff(rules, account, safe_time) {
         let activity = view.get::<kind::Activity>(&account.id)?.map(|row| row.value);
-        let used = last_use(account, *stamp, &activity.unwrap_or_default());
+        let used = last_use_time_of(account, *stamp, &activity.unwrap_or_default());
         if used <= limit {
             let items = view.get::<kind::Inventory>(&account.id)?;
             let used = items.map_or(used, |row| used.max(row.value.last_use(row.stamp)));
@@ -61,7 +61,7 @@ pub(crate) fn is_inactive<V: View>(draft: &mut PlanDraft<'_, V>, account: &Accou
     let items = draft.read_or_default::<kind::Inventory>(id)?;
     let [own, of_items] = [RowKey::Account(id.clone()), RowKey::Inventory(id.clone())]
         .map(|key| draft.row_stamp_when_read(&key).unwrap_or_default());
-    Ok(last_use(account, own, &activity).max(items.last_use(of_items)) <= limit)
+    Ok(last_use_time_of(account, own, &activity).max(items.last_use(of_items)) <= limit)
 }
 
 /// The cutoff for inactivity: the account is deleted if it was not used after this time. `None`: it
@@ -88,12 +88,12 @@ pub fn expired_attributes(rules: &Retention, account: &Account, safe_time: Milli
 }
 
 /// The time of the last login or change by a caller. `stamp` is the stamp of the account's row.
-fn last_use(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
+fn last_use_time_of(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
     let login = activity.last_success.as_ref().map(|login| login.time);
-    last_change(account, stamp, activity).max(login.unwrap_or_default())
+    last_caller_change_time(account, stamp, activity).max(login.unwrap_or_default())
 }
 
-fn last_change(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
+fn last_caller_change_time(account: &Account, stamp: Stamp, activity: &LoginActivity) -> Millis {
     let idle = activity.idle.filter(|idle| idle.revision == account.revision);
     idle.map_or(stamp.millis(), |idle| idle.since)
 }
@@ -119,7 +119,7 @@ pub(crate) fn mark_automatic_change<V: View>(
         let mut activity = draft.read_with_pending_writes::<kind::Activity>(&before.id)?;
         let stamp = draft.row_stamp_when_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| AutomaticChangeMarker {
-            since: last_change(before, stamp, &activity),
+            since: last_caller_change_time(before, stamp, &activity),
             revision: before.revision + 1,
         });
         draft.put(RowKey::Activity(before.id.clone()), Row::Activity(activity));

@@ -128,7 +128,7 @@ rows! {
         /// A realm's own record.
         Realm: RealmNumber => Box<Realm>;
         /// A revision of an account that a legal hold keeps.
-        Held: HeldKey => Account;
+        Held: HeldRevisionKey => Account;
         /// The metadata of an account's items. It outlives a purge until the items are removed.
         Inventory: AccountId => Inventory;
         /// An item.
@@ -238,7 +238,7 @@ pub struct SessionDueKey {
 
 /// The key of a revision that a legal hold keeps.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct HeldKey {
+pub struct HeldRevisionKey {
     /// The account.
     pub account: AccountId,
     /// The revision of the account.

@@ -17,7 +17,7 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use crate::check::is_valid_name;
 use crate::limits::{INDEXED_TEXT_BYTES_MAX, INDEXED_VALUES_MAX};
-use crate::normalize::{is_in_script_without_spaces, national_digits, phone_digits, searchable, words};
+use crate::normalize::{is_in_script_without_spaces, national_digits, phone_digits, to_searchable, strip_punctuation};
 
 /// A value by which an index finds an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,7 +49,7 @@ impl Search {
         else {
             return vec![wanted];
         };
-        let plain = words(typed);
+        let plain = strip_punctuation(typed);
         match wanted {
             _ if plain.is_empty() || plain == *typed => vec![wanted],
             SearchPredicate::Prefix(_) if typed.starts_with(&plain) => vec![SearchPredicate::Prefix(plain)],
@@ -104,7 +104,7 @@ pub fn normalize_search_text(field: &SearchField, typed: &str) -> Result<String,
         SearchField::CreateTime | SearchField::UpdateTime => {
             return Err("cannot be used with a field that is a time; use `time`".into());
         }
-        _ => searchable(typed),
+        _ => to_searchable(typed),
     };
     match text.len() {
         0..=INDEXED_TEXT_BYTES_MAX => Ok(text),
@@ -121,13 +121,13 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Username => typed_and_canonical_texts(account, IdentifierKind::Username),
         SearchField::Phone => phone_numbers(account),
         SearchField::DisplayName => {
-            let name = searchable(&account.display_name);
-            [word_suffixes(&name), unpunctuated_word_suffixes(&words(&name))].concat()
+            let name = to_searchable(&account.display_name);
+            [word_suffixes(&name), unpunctuated_word_suffixes(&strip_punctuation(&name))].concat()
         }
         SearchField::Label(name) => account
             .labels
             .get(name)
-            .map(|label| searchable(label))
+            .map(|label| to_searchable(label))
             .into_iter()
             .collect(),
         SearchField::Attribute(name) => {
@@ -139,8 +139,8 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
                 None => Vec::new(),
             }
         }
-        SearchField::CreateTime => return indexed_time_values(signed_ms(account.create_time)),
-        SearchField::UpdateTime => return indexed_time_values(signed_ms(account.update_time)),
+        SearchField::CreateTime => return indexed_time_values(to_signed_ms(account.create_time)),
+        SearchField::UpdateTime => return indexed_time_values(to_signed_ms(account.update_time)),
     };
     let texts = texts.into_iter().filter(|text| !text.is_empty());
     texts.map(IndexedValue::Text).collect()
@@ -150,7 +150,7 @@ fn indexed_time_values(ms: i64) -> BTreeSet<IndexedValue> {
     BTreeSet::from([IndexedValue::Time(ms)])
 }
 
-fn signed_ms(time: Millis) -> i64 {
+fn to_signed_ms(time: Millis) -> i64 {
     i64::try_from(time.0).unwrap_or(i64::MAX)
 }
 
@@ -164,7 +164,7 @@ fn identifiers_of_kind(account: &Account, kind: IdentifierKind) -> impl Iterator
 fn typed_and_canonical_texts(account: &Account, kind: IdentifierKind) -> Vec<String> {
     identifiers_of_kind(account, kind)
         .flat_map(|identifier| [&identifier.value, &identifier.canonical.text])
-        .map(|spelling| searchable(spelling))
+        .map(|spelling| to_searchable(spelling))
         .collect()
 }
 
@@ -204,10 +204,10 @@ fn unpunctuated_word_suffixes(name: &str) -> Vec<String> {
 
 fn attribute_texts(value: &AttributeValue) -> Vec<String> {
     match value {
-        AttributeValue::String(text) => vec![searchable(text)],
+        AttributeValue::String(text) => vec![to_searchable(text)],
         AttributeValue::Strings(texts) => {
             let texts = texts.iter().take(INDEXED_VALUES_MAX);
-            texts.map(|text| searchable(text)).collect()
+            texts.map(|text| to_searchable(text)).collect()
         }
         AttributeValue::Int64(number) => vec![number.to_string()],
         AttributeValue::Double(number) => vec![number.to_string()],

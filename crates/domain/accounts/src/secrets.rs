@@ -34,7 +34,7 @@ fn secrets_with_replay_counters(value: &CredentialValue) -> Vec<(&[u8], u64)> {
 }
 
 /// The secrets of these credentials.
-pub(crate) fn secrets(credentials: &[Credential]) -> impl Iterator<Item = (CredentialKind, &[u8])> {
+pub(crate) fn credential_secrets(credentials: &[Credential]) -> impl Iterator<Item = (CredentialKind, &[u8])> {
     credentials.iter().flat_map(|credential| {
         let parts = secrets_with_replay_counters(&credential.value).into_iter();
         parts.map(|(secret, _)| (credential.value.kind(), secret))
@@ -48,7 +48,7 @@ pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -
             .into_iter()
             .map(|(secret, _)| secret)
     };
-    one.kind() == other.kind() && secrets(one).eq(secrets(other))
+    one.kind() == other.kind() && credential_secrets(one).eq(credential_secrets(other))
 }
 
 /// The records that an account keeps of this credential's secrets once they are replaced or
@@ -142,6 +142,6 @@ pub fn passkey_claim(raw_id: &[u8]) -> CanonicalIdentifier {
 
 /// The identifiers under which the passkeys among these credentials are claimed.
 pub fn passkey_claims(credentials: &[Credential]) -> Vec<CanonicalIdentifier> {
-    let passkeys = secrets(credentials).filter(|(kind, _)| *kind == CredentialKind::Passkey);
+    let passkeys = credential_secrets(credentials).filter(|(kind, _)| *kind == CredentialKind::Passkey);
     passkeys.map(|(_, raw_id)| passkey_claim(raw_id)).collect()
 }

@@ -5,7 +5,7 @@ use holdfast_types::{Account, AccountState, AttributeValue, Identifier, Usage};
 
 /// Added for the record and for each identifier, attribute, label, restriction and legal hold. It
 /// stands for their times, flags and framing.
-pub(crate) const OVERHEAD_BYTES: u64 = 16;
+pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 16;
 
 /// The size of an account in bytes, as `RealmConfig::max_record_bytes` limits it. It is the sum of
 ///
@@ -22,29 +22,29 @@ pub fn record_bytes(account: &Account) -> u64 {
         &account.time_zone,
     ];
     let attributes = account.attributes.iter().map(|(name, attribute)| {
-        OVERHEAD_BYTES + text_bytes(name) + text_bytes(&attribute.source) + value_bytes(&attribute.value)
+        ENTRY_OVERHEAD_BYTES + text_bytes(name) + text_bytes(&attribute.source) + value_bytes(&attribute.value)
     });
     let labels = account
         .labels
         .iter()
-        .map(|(name, value)| OVERHEAD_BYTES + text_bytes(name) + text_bytes(value));
+        .map(|(name, value)| ENTRY_OVERHEAD_BYTES + text_bytes(name) + text_bytes(value));
     let legal_holds = account
         .legal_holds
         .iter()
-        .map(|hold| OVERHEAD_BYTES + text_bytes(&hold.case_reference) + text_bytes(&hold.actor));
-    OVERHEAD_BYTES
+        .map(|hold| ENTRY_OVERHEAD_BYTES + text_bytes(&hold.case_reference) + text_bytes(&hold.actor));
+    ENTRY_OVERHEAD_BYTES
         + texts.into_iter().map(text_bytes).sum::<u64>()
         + account.identifiers.iter().map(identifier_bytes).sum::<u64>()
         + attributes.sum::<u64>()
         + labels.sum::<u64>()
-        + protective_bytes(account)
+        + restriction_and_verification_bytes(account)
         + legal_holds.sum::<u64>()
 }
 
 /// The bytes of [`record_bytes`] that come from restrictions and identifier verifications.
-pub(crate) fn protective_bytes(account: &Account) -> u64 {
+pub(crate) fn restriction_and_verification_bytes(account: &Account) -> u64 {
     let restrictions = account.restrictions.iter().map(|restriction| {
-        OVERHEAD_BYTES
+        ENTRY_OVERHEAD_BYTES
             + text_bytes(&restriction.code)
             + text_bytes(&restriction.actor)
             + text_bytes(&restriction.case_reference)
@@ -70,7 +70,7 @@ pub fn usage_of(account: &Account) -> Usage {
 
 fn identifier_bytes(identifier: &Identifier) -> u64 {
     let canonical = &identifier.canonical;
-    OVERHEAD_BYTES
+    ENTRY_OVERHEAD_BYTES
         + text_bytes(&identifier.value)
         + text_bytes(&canonical.issuer)
         + text_bytes(&canonical.text)

@@ -120,7 +120,7 @@ impl MemoryView {
     }
 
     /// The undo data of all merges, by survivor.
-    pub fn merges(&self) -> impl Iterator<Item = (&AccountId, &[Remains])> {
+    pub fn merge_undo_data(&self) -> impl Iterator<Item = (&AccountId, &[Remains])> {
         self.rows
             .iter()
             .filter_map(|(name, row)| match (name, &row.value) {
@@ -130,7 +130,7 @@ impl MemoryView {
     }
 
     /// The revisions of accounts that legal holds keep.
-    pub fn held(&self) -> impl Iterator<Item = &Account> {
+    pub fn held_revisions(&self) -> impl Iterator<Item = &Account> {
         self.rows.values().filter_map(|row| match &row.value {
             Row::Held(account) => Some(account),
             _ => None,

@@ -246,7 +246,7 @@ fn check_held_revisions(view: &MemoryView) {
         let revisions = account.legal_holds.iter().filter_map(|hold| hold.kept_revision);
         revisions.map(|revision| (&account.id, revision))
     });
-    let kept = view.held().map(|account| (&account.id, account.revision));
+    let kept = view.held_revisions().map(|account| (&account.id, account.revision));
     assert_eq!(named.collect::<BTreeSet<_>>(), kept.collect());
 }
 
@@ -343,7 +343,7 @@ fn check_only_identifiers_lost(old: &Account, new: &Account) {
 /// a deadline says when it is deleted. If the survivor is purged, the data is deleted with it.
 fn check_undo_data(view: &MemoryView) {
     let left: BTreeSet<(&AccountId, &AccountId)> = view
-        .merges()
+        .merge_undo_data()
         .flat_map(|(survivor, remains)| remains.iter().map(move |one| (survivor, &one.account.id)))
         .collect();
     let ends: Vec<&DueKey> = view

@@ -116,7 +116,7 @@ pub fn apply<T: Tables>(
         Reply::WrongEpoch { current: state.epoch }
     };
     state.stamp = stamp;
-    extend_digest(state, index, command, &reply);
+    extend_state_digest(state, index, command, &reply);
     Ok(reply)
 }
 
@@ -233,7 +233,7 @@ fn trim_changes<T: Tables>(state: &mut State, tables: &mut T, index: u64) {
 ///
 /// Members stop if their digest differs from that of a majority. So a later release may compute
 /// another digest only from a new feature level on.
-fn extend_digest(state: &mut State, index: u64, command: &Command, reply: &Reply) {
+fn extend_state_digest(state: &mut State, index: u64, command: &Command, reply: &Reply) {
     let mut hasher = Xxh3::new();
     hasher.update(&state.digest);
     hasher.update(&index.to_be_bytes());

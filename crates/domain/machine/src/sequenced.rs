@@ -77,16 +77,16 @@ pub type SequencedRow = (Family, Bytes, Option<Bytes>);
 /// Decodes and consumes the next row. `None`: the bytes are not in the format of [`add_row`].
 fn next_row(rows: &mut Bytes) -> Option<SequencedRow> {
     let family = Family::from_u8(rows.try_get_u8().ok()?)?;
-    let key = next_field(rows)?;
+    let key = take_length_prefixed_bytes(rows)?;
     let value = match rows.try_get_u8().ok()? {
         0 => None,
-        1 => Some(next_field(rows)?),
+        1 => Some(take_length_prefixed_bytes(rows)?),
         _ => return None,
     };
     Some((family, key, value))
 }
 
-fn next_field(rows: &mut Bytes) -> Option<Bytes> {
+fn take_length_prefixed_bytes(rows: &mut Bytes) -> Option<Bytes> {
     let length = rows.try_get_u32().ok()? as usize;
     (length <= rows.len()).then(|| rows.split_to(length))
 }

@@ -41,8 +41,8 @@ const FORMAT: u8 = 1;
 const ENCODED_LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
 /// The storage format of the state once a log entry has contained several changes. Older releases
 /// can read neither such an entry nor this format.
-const FORMAT_WITH_EXTRA_CHANGES: u8 = 2;
-const LEN_WITH_EXTRA_CHANGES: usize = ENCODED_LEN + 8;
+const FORMAT_WITH_MULTI_CHANGE_ENTRIES: u8 = 2;
+const ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES: usize = ENCODED_LEN + 8;
 
 impl State {
     /// The state of a shard before its first command.
@@ -80,10 +80,10 @@ impl State {
 
     /// Encodes the state for storage: format byte, then fixed-width big-endian fields.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(LEN_WITH_EXTRA_CHANGES);
+        let mut out = BytesMut::with_capacity(ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES);
         out.put_u8(match self.extra_changes {
             0 => FORMAT,
-            _ => FORMAT_WITH_EXTRA_CHANGES,
+            _ => FORMAT_WITH_MULTI_CHANGE_ENTRIES,
         });
         out.put_u32(self.shard.0);
         out.put_u64(self.stamp.0);
@@ -102,7 +102,7 @@ impl State {
     pub fn decode(bytes: &[u8]) -> Result<Self, CorruptState> {
         let extra_changes = match bytes.first() {
             Some(&FORMAT) if bytes.len() == ENCODED_LEN => 0,
-            Some(&FORMAT_WITH_EXTRA_CHANGES) if bytes.len() == LEN_WITH_EXTRA_CHANGES => {
+            Some(&FORMAT_WITH_MULTI_CHANGE_ENTRIES) if bytes.len() == ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES => {
                 u64::from_be_bytes(to_array(&bytes[ENCODED_LEN..]))
             }
             _ => return Err(CorruptState),

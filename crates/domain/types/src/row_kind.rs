@@ -22,7 +22,7 @@ const ACCOUNT_KEY_PREFIX_BYTES: usize = 8;
 const SEPARATOR: u8 = b'/';
 /// The first byte of keys that must sort after all keys that begin with a bucket number. No bucket
 /// number begins with this byte.
-const AFTER_BUCKETS_MARKER: u8 = 0xff;
+const SORTS_AFTER_BUCKETS_BYTE: u8 = 0xff;
 
 /// How the keys of one row kind are told apart from the other keys in its column family. The
 /// letters are stored, and must never change.
@@ -40,7 +40,7 @@ enum KeyFormat {
     Suffix(u8),
     /// The key begins with a bucket.
     Bucketed,
-    /// The key begins with [`AFTER_BUCKETS_MARKER`] and a shard.
+    /// The key begins with [`SORTS_AFTER_BUCKETS_BYTE`] and a shard.
     AfterBuckets,
 }
 
@@ -267,7 +267,7 @@ impl RowKind {
         let [a, b, c, d] = shard.0.to_be_bytes();
         match self.layout().form {
             KeyFormat::Single(letter) | KeyFormat::Prefix(letter) => [a, b, c, d, letter],
-            KeyFormat::AfterBuckets => [AFTER_BUCKETS_MARKER, a, b, c, d],
+            KeyFormat::AfterBuckets => [SORTS_AFTER_BUCKETS_BYTE, a, b, c, d],
             _ => panic!("this kind of row has no prefix"),
         }
     }
@@ -299,8 +299,8 @@ impl RowKind {
             KeyFormat::Any => true,
             KeyFormat::Single(letter) => key.len() == PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
             KeyFormat::Prefix(letter) => key.len() > PREFIX_BYTES && key[PREFIX_BYTES - 1] == letter,
-            KeyFormat::Bucketed => key.first() != Some(&AFTER_BUCKETS_MARKER),
-            KeyFormat::AfterBuckets => key.first() == Some(&AFTER_BUCKETS_MARKER),
+            KeyFormat::Bucketed => key.first() != Some(&SORTS_AFTER_BUCKETS_BYTE),
+            KeyFormat::AfterBuckets => key.first() == Some(&SORTS_AFTER_BUCKETS_BYTE),
             KeyFormat::OfAccount => after_id().is_none(),
             KeyFormat::Suffix(letter) => after_id().is_some_and(|rest| rest.get(1) == Some(&letter)),
         }

@@ -40,7 +40,7 @@ static KNOWN_FORMATS: LazyLock<Vec<HashFormat>> = LazyLock::new(|| {
     HASH_FORMATS.iter().map(form).collect()
 });
 
-static LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{SCHEME_LABELS})")));
+static SCHEME_LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{SCHEME_LABELS})")));
 
 fn compile_pattern(text: &str) -> Regex {
     let mut builder = RegexBuilder::new(&forms::expand_regex_abbreviations(text));
@@ -98,7 +98,7 @@ pub fn fault(text: &str) -> Option<&'static str> {
 
 /// Strips a label such as `{bcrypt}` if the hash after it has its own scheme prefix.
 pub fn strip_scheme_label(text: &str) -> &str {
-    let rest = LABEL_PATTERN
+    let rest = SCHEME_LABEL_PATTERN
         .find(text.as_bytes())
         .map(|label| &text[label.end()..]);
     rest.filter(|rest| rest.starts_with(['$', '{'])).unwrap_or(text)

@@ -3,25 +3,25 @@
 
 use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, INVALID_NAME_MESSAGE, IdentifierArg, IdentifierToAdd, SeenIdentifiers, is_valid_name};
+use super::{Check, INVALID_NAME_MESSAGE, RequestedIdentifier, IdentifierToAdd, SeenIdentifiers, is_valid_name};
 use crate::limits::VERIFICATION_CODE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
 impl<'a> Check<'a> {
     /// Validates the identifier to release. A release shortens a quarantine that protects the
     /// former owner, so it needs a reason.
-    pub(crate) fn validate_release(
+    pub(crate) fn validate_quarantine_release(
         &mut self,
         identifier: &'a IdentifierRef,
         reason: &str,
-    ) -> Result<IdentifierArg<'a>, Rejection> {
+    ) -> Result<RequestedIdentifier<'a>, Rejection> {
         let has_reason = !reason.trim().is_empty();
         self.require(
             has_reason,
             "context.reason",
             "is required: why the identifier is released early",
         );
-        self.finish_with_identifier(identifier)
+        self.validate_identifier_and_finish(identifier)
     }
 
     /// Validates the identifier for which a verification code is created, and the one that it
@@ -29,7 +29,7 @@ impl<'a> Check<'a> {
     pub(crate) fn validate_new_verification_code(
         &mut self,
         new: &'a NewVerificationCode,
-    ) -> Result<(IdentifierArg<'a>, Option<IdentifierArg<'a>>), Rejection> {
+    ) -> Result<(RequestedIdentifier<'a>, Option<RequestedIdentifier<'a>>), Rejection> {
         self.require(is_valid_name(&new.method, "_"), "method", INVALID_NAME_MESSAGE);
         self.require(
             VERIFICATION_CODE_MS.contains(&new.lifetime_ms),
@@ -51,7 +51,7 @@ impl<'a> Check<'a> {
             );
             self.check_identifier_ref(&field, old)
         });
-        Ok((self.finish_with_identifier(&new.identifier)?, replaced))
+        Ok((self.validate_identifier_and_finish(&new.identifier)?, replaced))
     }
 
     /// Checks the new password hash that may be sent with a verification code.
@@ -89,10 +89,10 @@ impl<'a> Check<'a> {
 
     /// Validates the only identifier of a request, and ends the check. Fails if there are any
     /// violations.
-    fn finish_with_identifier(
+    fn validate_identifier_and_finish(
         &mut self,
         identifier: &'a IdentifierRef,
-    ) -> Result<IdentifierArg<'a>, Rejection> {
+    ) -> Result<RequestedIdentifier<'a>, Rejection> {
         let named = self.check_identifier_ref(&"identifier", identifier);
         self.finish()?;
         // `check_identifier_ref` adds a violation if it returns `None`, so `finish` has failed in

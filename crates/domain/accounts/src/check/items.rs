@@ -38,7 +38,7 @@ impl<'a> Check<'a> {
             let name = &step.place.collection;
             match self.ctx.realm.config.collections.get(name) {
                 Some(collection) => {
-                    self.check_owner(step, collection, transaction.by_key, is_realm);
+                    self.check_item_owner(step, collection, transaction.by_key, is_realm);
                     self.check_item_step(step, collection);
                 }
                 None => {
@@ -83,7 +83,7 @@ impl<'a> Check<'a> {
 
     /// Checks that the request addresses the item through the right owner: an account or the realm,
     /// depending on the collection.
-    fn check_owner(&mut self, step: &ItemStep, collection: &Collection, by_key: bool, is_realm: bool) {
+    fn check_item_owner(&mut self, step: &ItemStep, collection: &Collection, by_key: bool, is_realm: bool) {
         let (is_dash, name) = (by_key || is_realm, &step.place.collection);
         let (field, why) = match (&step.action, &step.condition) {
             _ if is_dash == collection.of_realm.is_some() => return,

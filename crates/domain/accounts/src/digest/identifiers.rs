@@ -14,7 +14,7 @@ impl DigestInput {
             }
             IdentifierOperation::CreateCode(new) => {
                 self.put_tag(2);
-                self.put_new_code(new);
+                self.put_new_verification_code(new);
             }
             IdentifierOperation::RedeemCode(Redemption {
                 code,
@@ -35,7 +35,7 @@ impl DigestInput {
         }
     }
 
-    fn put_new_code(&mut self, new: &NewVerificationCode) {
+    fn put_new_verification_code(&mut self, new: &NewVerificationCode) {
         let NewVerificationCode {
             // The seed is the caller's request id, which the digest leaves out.
             seed: _,

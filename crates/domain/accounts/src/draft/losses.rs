@@ -13,9 +13,9 @@ use std::collections::BTreeSet;
 use holdfast_types::{Account, AccountId, CanonicalIdentifier, Identifier};
 
 use super::{OpResult, OperationError, PlanDraft};
-use crate::check::IdentifierArg;
+use crate::check::RequestedIdentifier;
 use crate::identifiers::IdentifierList;
-use crate::lookup::stored_id;
+use crate::lookup::stored_spelling_of_id;
 use crate::{ChangeKind, View};
 
 /// An account that loses identifiers.
@@ -40,8 +40,8 @@ pub(crate) struct OtherAccountChange {
 
 impl<V: View> PlanDraft<'_, V> {
     /// The stored spelling of another account's id. The request may spell a UUID in another case.
-    pub(crate) fn stored_id(&self, id: &AccountId) -> OpResult<AccountId, V> {
-        let stored = stored_id(self.view, id).map_err(OperationError::View)?;
+    pub(crate) fn stored_spelling_of_id(&self, id: &AccountId) -> OpResult<AccountId, V> {
+        let stored = stored_spelling_of_id(self.view, id).map_err(OperationError::View)?;
         Ok(stored.unwrap_or_else(|| id.clone()))
     }
 
@@ -50,7 +50,7 @@ impl<V: View> PlanDraft<'_, V> {
     pub(crate) fn take_identifier_from(
         &mut self,
         owner: &AccountId,
-        named: &IdentifierArg<'_>,
+        named: &RequestedIdentifier<'_>,
     ) -> OpResult<Option<Identifier>, V> {
         let Some(loss) = self.identifier_loss_entry(owner)? else {
             return Ok(None);
@@ -62,7 +62,7 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// Takes an unverified identifier from the account that holds it.
-    pub(crate) fn displace_identifier(
+    pub(crate) fn take_unverified_identifier_from(
         &mut self,
         owner: &AccountId,
         identifier: &CanonicalIdentifier,
@@ -107,12 +107,12 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// Removes the other accounts that the request changes from the draft, and returns them in the
     /// order of their first change.
-    pub(crate) fn take_other_accounts(&mut self) -> Vec<OtherAccountChange> {
+    pub(crate) fn take_other_account_changes(&mut self) -> Vec<OtherAccountChange> {
         let losses = std::mem::take(&mut self.losses).into_iter();
         let other = |loss: AccountLosingIdentifiers| OtherAccountChange {
             kind: loss.kind,
             after: Account {
-                identifiers: loss.kept.into_remaining(),
+                identifiers: loss.kept.into_remaining_identifiers(),
                 ..loss.rest
             },
             before: loss.before,

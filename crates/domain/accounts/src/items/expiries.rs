@@ -27,7 +27,7 @@ impl<V: View> PlanDraft<'_, V> {
             place: place.clone(),
         };
         if let Some((end, _)) = old {
-            self.remove_expiry(key(end));
+            self.remove_expiry_index_entry(key(end));
         }
         if let Some((end, kib)) = new {
             self.working_set.expiries.insert(key(end), Some(kib));
@@ -38,13 +38,13 @@ impl<V: View> PlanDraft<'_, V> {
         }
     }
 
-    pub(crate) fn remove_expiry(&mut self, key: ExpiryKey) {
+    pub(crate) fn remove_expiry_index_entry(&mut self, key: ExpiryKey) {
         self.working_set.expiries.insert(key, None);
     }
 
     /// Records that `first` was the earliest entry of the expiry index at this revision of the
     /// inventory, and schedules the next scan accordingly.
-    pub(crate) fn set_first_expiry(&mut self, revision: u64, first: Option<Stamp>) {
+    pub(crate) fn record_earliest_expiry(&mut self, revision: u64, first: Option<Stamp>) {
         let (era, now) = (self.ctx.doubt.era, self.ctx.safe_time());
         let due = |end: Stamp| -> Millis { if end.era() < era { now } else { end.millis() } };
         let inventory = self.inventory_mut(&AccountId::realm());

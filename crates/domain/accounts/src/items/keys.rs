@@ -121,7 +121,7 @@ impl<V: View> PlanDraft<'_, V> {
         // Write the claim that reserves the unique key, unless the old item is live and already
         // holds it. If the old item has expired or was deleted, another account may have taken the
         // key.
-        if has && !(had && self.item(key)?.is_some()) {
+        if has && !(had && self.live_item(key)?.is_some()) {
             let (owner, state) = (key.account.clone(), ClaimState::Held { verified: false });
             self.put(name(), Row::Claim(Claim { owner, state }));
         } else if had && !has && self.key_claim_owner(&key.place)?.as_ref() == Some(&key.account) {

@@ -6,7 +6,7 @@ use holdfast_types::{
     Account, AccountId, AccountState, Feature, HELD_ITEMS_COLLECTION, ItemPlace, ItemTransfer, OnMerge,
 };
 
-use super::on_merge;
+use super::merge_policy_of;
 use crate::draft::{OpResult, PlanDraft};
 use crate::{RequiredRight, View, kind};
 
@@ -31,7 +31,7 @@ pub(crate) fn update_items_on_account_change<V: View>(
             .map(|remains| &remains.account.id)
             .chain([&after.id])
         {
-            load_inventory_unless_moving(draft, id)?;
+            load_inventory_and_require_no_item_move(draft, id)?;
             draft.clear_items(id, |_| true);
         }
         // If the account has an inventory, mark it as changed. The plan then deletes it with the
@@ -62,17 +62,17 @@ pub(crate) fn merge_items<V: View>(
         // The caller needs a right for each collection that the merge moves or deletes. Sessions
         // are exempt: a merge ends them, as a restriction does, without the right to write them.
         let is_data = !is_internal && tally.stamp.is_none();
-        if tally.items > 0 && is_data && on_merge(config, &name) != OnMerge::SetAside {
+        if tally.items > 0 && is_data && merge_policy_of(config, &name) != OnMerge::SetAside {
             draft.add_required_right(RequiredRight::MergeItems(name));
         }
     }
     draft.clear_items(merged, |collection| {
-        on_merge(config, collection) == OnMerge::Delete
+        merge_policy_of(config, collection) == OnMerge::Delete
     });
     let inventory = draft.inventory_mut(merged);
     inventory.is_set_aside = true;
     let mut collections = inventory.collections.iter();
-    if collections.any(|(name, tally)| tally.items > 0 && on_merge(config, name) == OnMerge::Move) {
+    if collections.any(|(name, tally)| tally.items > 0 && merge_policy_of(config, name) == OnMerge::Move) {
         begin_item_move(
             draft,
             merged,
@@ -107,7 +107,7 @@ pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
     let rules = draft.ctx.realm.config.collections.get(name);
     if rules.is_some_and(holdfast_types::Collection::may_have_tokens) {
         for remains in draft.read_or_default::<kind::Remains>(survivor)? {
-            load_inventory_unless_moving(draft, &remains.account.id)?;
+            load_inventory_and_require_no_item_move(draft, &remains.account.id)?;
             draft.clear_items(&remains.account.id, |collection| collection == name);
         }
     }
@@ -115,7 +115,7 @@ pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
 }
 
 /// Deletes the items that a merged account still has.
-pub(crate) fn end_merge<V: View>(draft: &mut PlanDraft<'_, V>, merged: &AccountId) -> OpResult<(), V> {
+pub(crate) fn delete_items_of_merged_account<V: View>(draft: &mut PlanDraft<'_, V>, merged: &AccountId) -> OpResult<(), V> {
     if has_ever_had_items(draft, merged)? {
         draft.clear_items(merged, |_| true);
     }
@@ -126,11 +126,11 @@ fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> 
     if !draft.has_feature(Feature::Items) {
         return Ok(false);
     }
-    load_inventory_unless_moving(draft, id)?;
+    load_inventory_and_require_no_item_move(draft, id)?;
     Ok(draft.inventory(id).revision > 1)
 }
 
-fn load_inventory_unless_moving<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
+fn load_inventory_and_require_no_item_move<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
     draft.load_account_inventory(id)?;
     Ok(draft.require_no_item_move(id)?)
 }
@@ -143,8 +143,8 @@ fn begin_item_move<V: View>(
     to: &AccountId,
     moving: ItemTransfer,
 ) -> OpResult<(), V> {
-    load_inventory_unless_moving(draft, from)?;
-    load_inventory_unless_moving(draft, to)?;
+    load_inventory_and_require_no_item_move(draft, from)?;
+    load_inventory_and_require_no_item_move(draft, to)?;
     draft.inventory_mut(to).moving = Some(ItemTransfer::ArrivingFrom(from.clone()));
     let now = draft.ctx.now;
     let inventory = draft.inventory_mut(from);

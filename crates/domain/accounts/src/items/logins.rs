@@ -50,7 +50,7 @@ pub(super) fn update_login_session_list(
 impl<V: View> PlanDraft<'_, V> {
     /// Removes other sessions if the new session at `key` exceeds the collection's item limit.
     /// Expired sessions are removed first, then the oldest live ones if eviction is enabled.
-    pub(crate) fn evict_sessions_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
+    pub(crate) fn evict_sessions_to_make_room_for(&mut self, key: &ItemKey) -> OpResult<(), V> {
         let ItemKey { account, place } = key;
         let rules = self.ctx.realm.config.collections.get(&place.collection);
         let tally = self.inventory(account).collections.get(&place.collection);
@@ -74,7 +74,7 @@ impl<V: View> PlanDraft<'_, V> {
             // have expired only according to an unconfirmed log clock, then live ones.
             let stored = self.item_unless_surely_expired(&other)?;
             let start = stored.and_then(|item| item.session).map(|session| session.start);
-            candidates.push((self.item(&other)?.is_some(), start, other));
+            candidates.push((self.live_item(&other)?.is_some(), start, other));
         }
         candidates.sort_by_key(|(is_live, start, _)| (*is_live, *start));
         if planted!("eviction-takes-the-newest") {
@@ -88,7 +88,7 @@ impl<V: View> PlanDraft<'_, V> {
         }
         // Write the new session again, which adds it to the list of eviction candidates. That list
         // may have been full before the evictions.
-        let session = self.item_row(key)?;
-        self.replace_item(key, session).map(drop)
+        let session = self.item_row_even_if_expired(key)?;
+        self.replace_item_without_hold_copy(key, session).map(drop)
     }
 }

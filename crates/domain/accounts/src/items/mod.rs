@@ -33,14 +33,14 @@ use holdfast_types::{
 
 pub use self::keys::{ItemKeyLookup, look_up_item, placeholder_account_for_key, unique_key_claim};
 pub(crate) use self::lifecycle::{
-    delete_tokens_of_merged_accounts, end_merge, merge_items, unmerge_items, update_items_on_account_change,
+    delete_tokens_of_merged_accounts, delete_items_of_merged_account, merge_items, unmerge_items, update_items_on_account_change,
 };
 pub use self::sessions::end_stale_sessions;
-pub(crate) use self::sessions::{keep_session, require_session};
+pub(crate) use self::sessions::{keep_requested_session_valid, require_session};
 pub use self::taken::read_taken_items;
-pub(crate) use self::working_set::{WorkingSet, earliest};
-use crate::lookup::stored_id;
-use crate::size::OVERHEAD_BYTES;
+pub(crate) use self::working_set::{ItemWorkingSet, earliest};
+use crate::lookup::stored_spelling_of_id;
+use crate::size::ENTRY_OVERHEAD_BYTES;
 use crate::{ItemKey, View, kind};
 
 /// The result of reading an account's items.
@@ -98,7 +98,7 @@ pub fn find_inventory<V: View>(
     realm: &Realm,
     id: &AccountId,
 ) -> Result<Found<Inventory>, V::Error> {
-    let id = stored_id(view, id)?.unwrap_or_else(|| id.clone());
+    let id = stored_spelling_of_id(view, id)?.unwrap_or_else(|| id.clone());
     if !id.is_realm()
         && let Err(refusal) =
             require_usable_account(view.account_header(&id)?.map(|account| account.value.state()))
@@ -158,7 +158,7 @@ pub fn needs_cleanup(
     log_clock: Millis,
 ) -> bool {
     let moves = match &inventory.moving {
-        Some(ItemTransfer::ToSurvivor(_)) => on_merge(config, &place.collection) == OnMerge::Move,
+        Some(ItemTransfer::ToSurvivor(_)) => merge_policy_of(config, &place.collection) == OnMerge::Move,
         Some(ItemTransfer::BackTo(account)) => item.origin.as_ref() == Some(account),
         Some(ItemTransfer::ArrivingFrom(_)) | None => false,
     };
@@ -166,12 +166,12 @@ pub fn needs_cleanup(
 }
 
 /// The merge policy of a collection. Items of an undeclared collection move, so that none is lost.
-fn on_merge(config: &RealmConfig, collection: &str) -> OnMerge {
+fn merge_policy_of(config: &RealmConfig, collection: &str) -> OnMerge {
     let rules = config.collections.get(collection);
     rules.map_or(OnMerge::Move, |rules| rules.on_merge)
 }
 
 /// The size of an item, as it counts towards a realm's storage usage.
 pub fn item_bytes(place: &ItemPlace, item: &Item) -> u64 {
-    OVERHEAD_BYTES + (place.key.len() + item.value.as_bytes().len()) as u64
+    ENTRY_OVERHEAD_BYTES + (place.key.len() + item.value.as_bytes().len()) as u64
 }

@@ -2,7 +2,7 @@
 
 use holdfast_types::{AccountId, Item, ItemPlace};
 
-use crate::lookup::stored_id;
+use crate::lookup::stored_spelling_of_id;
 use crate::{ItemAction, ItemKey, ItemStepResults, StepPath, Transaction, View, kind};
 
 /// The items that a transaction has taken (read and deleted). `None`: one of the copies kept for
@@ -32,8 +32,8 @@ pub fn read_taken_items<V: View>(
     let mut taken = Vec::new();
     for (owner, part, revision) in parts.chain([(account, transaction, done.revision)]) {
         for step in part.steps.iter().filter(|step| step.action == ItemAction::Take) {
-            let owner = stored_id(view, owner)?.unwrap_or_else(|| owner.clone());
-            let key = ItemKey::new(&owner, &ItemPlace::for_taken_copy(revision, step.path.write()));
+            let owner = stored_spelling_of_id(view, owner)?.unwrap_or_else(|| owner.clone());
+            let key = ItemKey::new(&owner, &ItemPlace::for_taken_copy(revision, step.path.index_in_writes()));
             let inventory = view
                 .get::<kind::Inventory>(&owner)?
                 .map(|row| row.value)

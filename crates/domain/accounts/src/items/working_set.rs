@@ -22,7 +22,7 @@ const CLEANUP_DELAY_MS_PER_ITEM: u64 = 10;
 
 /// The items and inventories that a plan has read, with its pending writes.
 #[derive(Default)]
-pub(crate) struct WorkingSet {
+pub(crate) struct ItemWorkingSet {
     /// Boxed, because a `BTreeMap` node allocates eleven values, and most plans need only one.
     accounts: BTreeMap<AccountId, Box<LoadedInventory>>,
     items: BTreeMap<ItemKey, Option<Item>>,
@@ -52,7 +52,7 @@ impl<V: View> PlanDraft<'_, V> {
     /// other methods.
     pub(crate) fn load_account_inventory(&mut self, id: &AccountId) -> OpResult<Option<&Account>, V> {
         if !self.working_set.accounts.contains_key(id) {
-            let mut stored = self.find::<kind::Inventory>(id)?;
+            let mut stored = self.find_row::<kind::Inventory>(id)?;
             let account = match id.is_realm() {
                 true => Some(Account::of_realm()),
                 false => self.read_account_for_state(id)?,
@@ -77,7 +77,7 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// Re-checks which sessions have ended, now that the account has changed to `after`. The plan
     /// must not have written the account's items yet.
-    pub(super) fn refresh_ended_sessions(&mut self, after: &Account) {
+    pub(super) fn recheck_ended_sessions(&mut self, after: &Account) {
         let (realm, opened) = (self.ctx.realm, self.loaded_inventory_mut(&after.id));
         opened.inventory.revision -= 1;
         opened.has_ended_sessions |= opened.inventory.end_sessions(realm, Some(after));
@@ -127,29 +127,30 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// The row of an item, even if the item has expired or was deleted with its collection.
-    pub(crate) fn item_row(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
+    pub(crate) fn item_row_even_if_expired(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
         if let Some(known) = self.working_set.items.get(key) {
             return Ok(known.clone());
         }
-        let row = self.find::<kind::Item>(key)?;
+        let row = self.find_row::<kind::Item>(key)?;
         self.working_set.items.insert(key.clone(), row.clone());
         Ok(row)
     }
 
     /// The item at `key`. `None` if it is absent, expired, or deleted with its collection.
-    pub(crate) fn item(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
+    pub(crate) fn live_item(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
         self.item_with_expiry_grace(key, 0)
     }
 
-    /// Like [`Self::item`], but also returns an item that has expired only according to a log clock
-    /// that may be ahead.
+    /// Like [`Self::live_item`], but also returns an item that has expired only according to a log
+    /// clock that may be ahead.
     pub(crate) fn item_unless_surely_expired(&mut self, key: &ItemKey) -> OpResult<Option<Item>, V> {
         self.item_with_expiry_grace(key, self.ctx.doubt.unconfirmed_ms)
     }
 
-    /// Like [`Self::item`], but also returns an item that expired less than `ms` milliseconds ago.
+    /// Like [`Self::live_item`], but also returns an item that expired less than `ms` milliseconds
+    /// ago.
     fn item_with_expiry_grace(&mut self, key: &ItemKey, ms: u64) -> OpResult<Option<Item>, V> {
-        let row = self.item_row(key)?;
+        let row = self.item_row_even_if_expired(key)?;
         let inventory = self.inventory(&key.account);
         let item =
             row.filter(|item| inventory.has(&key.place.collection, item, self.ctx.log_clock.minus(ms)));
@@ -160,7 +161,7 @@ impl<V: View> PlanDraft<'_, V> {
 
     /// Writes or removes an item. Under a legal hold, a copy of the previous row is kept.
     pub(crate) fn set_item(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<(), V> {
-        if let Some(old) = self.replace_item(key, new)?
+        if let Some(old) = self.replace_item_without_hold_copy(key, new)?
             && !key.place.is_internal()
             && self.is_under_legal_hold(key, &old)?
         {
@@ -198,7 +199,7 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// The size of the copies that the plan keeps for legal holds.
-    pub(crate) fn held_item_bytes(&self) -> u64 {
+    pub(crate) fn legal_hold_copy_bytes(&self) -> u64 {
         self.working_set.held_bytes
     }
 
@@ -208,20 +209,20 @@ impl<V: View> PlanDraft<'_, V> {
             is_claimed: false,
             ..item
         };
-        self.write_item(&ItemKey::new(account, place), None, Some(item));
+        self.write_item_and_update_inventory(&ItemKey::new(account, place), None, Some(item));
     }
 
     /// Writes or removes an item, and returns the previous row.
-    pub(crate) fn replace_item(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<Option<Item>, V> {
-        let old = self.item_row(key)?;
+    pub(crate) fn replace_item_without_hold_copy(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<Option<Item>, V> {
+        let old = self.item_row_even_if_expired(key)?;
         if old.is_some() || new.is_some() {
             self.update_key_claim(key, old.as_ref(), new.as_ref())?;
-            self.write_item(key, old.as_ref(), new);
+            self.write_item_and_update_inventory(key, old.as_ref(), new);
         }
         Ok(old)
     }
 
-    fn write_item(&mut self, key: &ItemKey, old: Option<&Item>, mut new: Option<Item>) {
+    fn write_item_and_update_inventory(&mut self, key: &ItemKey, old: Option<&Item>, mut new: Option<Item>) {
         let ItemKey { account, place } = key;
         let realm = self.ctx.realm;
         let owner = self.working_set.accounts[account].account.as_ref();
@@ -402,7 +403,7 @@ impl<V: View> PlanDraft<'_, V> {
         for id in Vec::from_iter(opened.into_iter().map(|(id, _)| id.clone())) {
             self.schedule_cleanup(&id, self.ctx.now);
         }
-        let WorkingSet {
+        let ItemWorkingSet {
             accounts,
             items,
             written,
@@ -411,13 +412,13 @@ impl<V: View> PlanDraft<'_, V> {
             ..
         } = std::mem::take(&mut self.working_set);
         for (key, item) in items.into_iter().filter(|(key, _)| written.contains(key)) {
-            self.write_once(RowKey::Item(key), item.map(Row::Item));
+            self.append_write(RowKey::Item(key), item.map(Row::Item));
         }
         for (key, kib) in expiries {
-            self.write_once(RowKey::Expiry(key), kib.map(Row::Expiry));
+            self.append_write(RowKey::Expiry(key), kib.map(Row::Expiry));
         }
         for (key, row) in deadlines {
-            self.write_once(RowKey::SessionDue(key), row.map(Row::SessionDue));
+            self.append_write(RowKey::SessionDue(key), row.map(Row::SessionDue));
         }
         let changed = accounts.into_iter().filter(|(_, opened)| opened.is_changed);
         changed
@@ -463,7 +464,7 @@ impl<V: View> PlanDraft<'_, V> {
         let both = [stored.as_ref(), inventory.as_ref()];
         self.move_deadline(&id, DueAction::TidyItems, both.map(|one| one?.due));
         self.move_deadline(&id, DueAction::ExpireItems, both.map(|one| one?.expiries.due));
-        self.write_once(key, inventory.map(Row::Inventory));
+        self.append_write(key, inventory.map(Row::Inventory));
         let collections: BTreeSet<&str> = changes.iter().map(|one| one.place.collection.as_str()).collect();
         let fields: Vec<String> = collections
             .into_iter()
@@ -473,7 +474,7 @@ impl<V: View> PlanDraft<'_, V> {
             actor: self.item_event_actor(&id),
             kind: ChangeKind::ItemsChanged,
             account: id,
-            revision: self.revision_after(account),
+            revision: self.account_revision_after_plan(account),
             fields,
             identifier_kinds: Vec::new(),
             caller: Some(self.request.caller.clone()),
@@ -505,7 +506,7 @@ impl<V: View> PlanDraft<'_, V> {
         for (deadline, row) in [(before, None), (after, Some(Row::Due(action)))] {
             if let Some(deadline) = deadline.filter(|_| before != after) {
                 let subject = id.clone();
-                self.write_once(
+                self.append_write(
                     RowKey::Due(DueKey {
                         deadline,
                         subject,
@@ -518,7 +519,7 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// The revision of an account once the plan has changed it.
-    fn revision_after(&self, account: Option<&Account>) -> u64 {
+    fn account_revision_after_plan(&self, account: Option<&Account>) -> u64 {
         account.map_or(0, |account| {
             match self.pending_write(&RowKey::Account(account.id.clone())) {
                 Some(Some(Row::Account(after))) => after.revision,

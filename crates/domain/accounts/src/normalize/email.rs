@@ -22,8 +22,8 @@ pub(super) fn canonicalize(value: &str, local_case_insensitive: bool) -> Result<
     let (local, domain) = value
         .rsplit_once(AT_SIGNS)
         .ok_or("an email address must have the form local@domain")?;
-    let local = local_part(local, local_case_insensitive)?;
-    let domain = domain_part(domain)?;
+    let local = canonicalize_local_part(local, local_case_insensitive)?;
+    let domain = canonicalize_domain_part(domain)?;
     let address = [&local, "@", &domain].concat();
     if address.len() > ADDRESS_BYTES_MAX {
         return Err(format!(
@@ -43,7 +43,7 @@ pub(crate) fn is_same_mailbox(one: &str, other: &str) -> bool {
     local(one) == local(other)
 }
 
-fn local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
+fn canonicalize_local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
     let local = match case_insensitive {
         true if local.is_ascii() => local.to_ascii_lowercase(),
         false if local.is_ascii() => local.to_owned(),
@@ -87,12 +87,12 @@ fn is_local_char(c: char) -> bool {
     }
 }
 
-fn domain_part(domain: &str) -> Result<String, String> {
+fn canonicalize_domain_part(domain: &str) -> Result<String, String> {
     // Joiners are kept, because Persian and Indic names need them. IDNA checks their positions.
     const JOINERS: [char; 2] = ['\u{200c}', '\u{200d}'];
     let name = match domain.is_ascii() {
-        true => domain_name(domain)?,
-        false => domain_name(&domain.replace(|c| !JOINERS.contains(&c) && text::is_invisible(c), ""))?,
+        true => domain_to_ascii(domain)?,
+        false => domain_to_ascii(&domain.replace(|c| !JOINERS.contains(&c) && text::is_invisible(c), ""))?,
     };
     if name.contains("xn--") {
         let (readable, _) =
@@ -105,7 +105,7 @@ fn domain_part(domain: &str) -> Result<String, String> {
 }
 
 /// A full domain name in lower-case A-labels.
-pub(super) fn domain_name(domain: &str) -> Result<String, String> {
+pub(super) fn domain_to_ascii(domain: &str) -> Result<String, String> {
     let ascii = Uts46::new()
         .to_ascii(
             domain.as_bytes(),

@@ -27,7 +27,7 @@ use crate::{IdentifierRef, NewIdentifier};
 
 pub(crate) use email::is_same_mailbox;
 pub use phone::is_region;
-pub(crate) use searched::{is_in_script_without_spaces, national_digits, phone_digits, searchable, words};
+pub(crate) use searched::{is_in_script_without_spaces, national_digits, phone_digits, to_searchable, strip_punctuation};
 pub(crate) use version1::{legacy_form_as_typed, other_legacy_forms};
 
 /// The version of these rules. Increase it when any accepted input gets another canonical form,
@@ -89,11 +89,11 @@ pub(crate) struct InvalidField {
 
 /// The canonical form of a restored identifier. The exported form is kept if older normalisation
 /// rules produced it. Otherwise the current rules apply.
-pub(crate) fn canonicalize_restored(
+pub(crate) fn canonicalize_restored_identifier(
     new: &NewIdentifier,
     config: &RealmConfig,
 ) -> Result<CanonicalIdentifier, InvalidField> {
-    legacy_form(new, config).map_or_else(|| canonicalize_new_identifier(new, config), Ok)
+    exported_legacy_form(new, config).map_or_else(|| canonicalize_new_identifier(new, config), Ok)
 }
 
 /// The canonical form of an identifier to add. If the request has an exported canonical form, that
@@ -120,7 +120,7 @@ pub(crate) fn canonicalize_new_identifier(
                 Ok(number)
             }
             // Keep the exported number if older rules misread the spelling as that number.
-            _ => legacy_form(new, config)
+            _ => exported_legacy_form(new, config)
                 .map(|before| read.unwrap_or(before))
                 .ok_or_else(|| InvalidField {
                     field: "canonical_value",
@@ -131,12 +131,12 @@ pub(crate) fn canonicalize_new_identifier(
     }
     // Use the current rules. If they reject an identifier that older rules accepted, keep its
     // exported form, so that the account can still be imported.
-    read.or_else(|wrong| legacy_form(new, config).ok_or(wrong))
+    read.or_else(|wrong| exported_legacy_form(new, config).ok_or(wrong))
 }
 
 /// The canonical form given in an export, if older normalisation rules produce it from the
 /// identifier's spelling.
-fn legacy_form(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIdentifier> {
+fn exported_legacy_form(new: &NewIdentifier, config: &RealmConfig) -> Option<CanonicalIdentifier> {
     let exported = new.canonical.as_ref()?;
     version1::canonicalize(new.kind, &new.value, config)
         .filter(|before| (&before.text, before.normalizer) == (&exported.text, exported.normalizer))
@@ -164,7 +164,7 @@ pub(crate) fn is_same_identifier(
     if stored.canonical.kind != named.kind || stored.canonical.issuer != named.issuer {
         return false;
     }
-    current_form(stored, config).text == named.text
+    current_canonical_form(stored, config).text == named.text
 }
 
 /// Whether the canonical form was produced by older rules.
@@ -173,9 +173,9 @@ pub(crate) fn is_legacy_form(canonical: &CanonicalIdentifier) -> bool {
 }
 
 /// The canonical form of a stored identifier under today's rules.
-pub(crate) fn current_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
+pub(crate) fn current_canonical_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
     match is_legacy_form(&stored.canonical) {
-        true => version1::current_form(stored, config),
+        true => version1::current_canonical_form(stored, config),
         false => stored.canonical.clone(),
     }
 }

@@ -20,7 +20,7 @@ use super::text;
 const DIGITS_MAX: usize = 15;
 /// How many times a number may be parsed again until it no longer changes. Some numbers have more
 /// than one prefix to remove.
-const PARSE_ROUNDS_MAX: usize = 3;
+const REPARSE_ROUNDS_MAX: usize = 3;
 
 pub(super) fn canonicalize(value: &str, default_region: &str) -> Result<String, String> {
     let dialled = dialled_digits(value)?;
@@ -34,7 +34,7 @@ pub(super) fn canonicalize(value: &str, default_region: &str) -> Result<String, 
         }
         region.ok_or("the realm's default phone region is unknown; use + and the country code")?;
     }
-    parse_number(&dialled, region).ok_or_else(|| INVALID_NUMBER_MESSAGE.into())
+    parse_to_stable_e164(&dialled, region).ok_or_else(|| INVALID_NUMBER_MESSAGE.into())
 }
 
 const INVALID_NUMBER_MESSAGE: &str =
@@ -55,7 +55,7 @@ pub(super) fn matches_in_any_region(value: &str, number: &str, default_region: &
     let Ok(dialled) = dialled_digits(value) else {
         return false;
     };
-    let is_it = |region| parse_number(&dialled, region).as_deref() == Some(number);
+    let is_it = |region| parse_to_stable_e164(&dialled, region).as_deref() == Some(number);
     if is_it(parse_region(default_region)) {
         return true;
     }
@@ -110,13 +110,13 @@ fn parse_region(code: &str) -> Option<Region> {
 }
 
 /// Parses dialled digits into E.164. `None` if they are not a valid number.
-fn parse_number(dialled: &str, region: Option<Region>) -> Option<String> {
+fn parse_to_stable_e164(dialled: &str, region: Option<Region>) -> Option<String> {
     let mut text = parse_to_e164(dialled, region)?;
     // The region is ignored after a `+`, so another round would give the same result.
     if text == dialled {
         return Some(text);
     }
-    for _ in 0..PARSE_ROUNDS_MAX {
+    for _ in 0..REPARSE_ROUNDS_MAX {
         let again = parse_to_e164(&text, None)?;
         if again == text {
             return Some(text);

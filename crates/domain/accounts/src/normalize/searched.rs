@@ -17,7 +17,7 @@ use unicode_normalization::char::{canonical_combining_class, is_combining_mark};
 use super::{phone, text};
 
 /// Normalises a text for searching, by removing differences of case, accents and white space.
-pub(crate) fn searchable(value: &str) -> String {
+pub(crate) fn to_searchable(value: &str) -> String {
     let folded = match value.is_ascii() {
         true => value.to_ascii_lowercase(),
         false => strip_accents(&text::fold(value, true).unwrap_or_else(|| value.to_lowercase())),
@@ -27,9 +27,9 @@ pub(crate) fn searchable(value: &str) -> String {
     words.join(" ")
 }
 
-/// The words of a [`searchable`] text without the punctuation between them. One space separates
-/// them, except in scripts where people write a name with or without it.
-pub(crate) fn words(searchable: &str) -> String {
+/// The words of a result of [`to_searchable`], without the punctuation between them. One space
+/// separates them, except in scripts where people write a name with or without it.
+pub(crate) fn strip_punctuation(searchable: &str) -> String {
     let is_separator = |c: char| !c.is_alphanumeric() && !is_combining_mark(c);
     let mut joined = String::with_capacity(searchable.len());
     for word in searchable.split(is_separator).filter(|word| !word.is_empty()) {
@@ -46,7 +46,7 @@ pub(crate) fn words(searchable: &str) -> String {
 
 /// Whether the character is of a script in which names are written without spaces.
 pub(crate) fn is_in_script_without_spaces(c: char) -> bool {
-    const SCRIPTS: [Script; 8] = [
+    const SCRIPTS_WITHOUT_SPACES: [Script; 8] = [
         Script::Han,
         Script::Hiragana,
         Script::Katakana,
@@ -57,7 +57,7 @@ pub(crate) fn is_in_script_without_spaces(c: char) -> bool {
         Script::Myanmar,
     ];
     // Japanese marks a long vowel with `ー`, which belongs to no single script.
-    !c.is_ascii() && (c == 'ー' || SCRIPTS.contains(&CodePointMapData::<Script>::new().get(c)))
+    !c.is_ascii() && (c == 'ー' || SCRIPTS_WITHOUT_SPACES.contains(&CodePointMapData::<Script>::new().get(c)))
 }
 
 /// Removes accents, and replaces letters such as `æ` by what people type on keyboards without them.
@@ -126,20 +126,20 @@ mod tests {
             ("Έλενα", "ελενα"),
             ("שָׁלוֹם", "שלום"),
         ] {
-            assert_eq!(searchable(one), searchable(other), "{one}");
+            assert_eq!(to_searchable(one), to_searchable(other), "{one}");
         }
     }
 
     #[test]
     fn letters_that_are_written_with_marks_stay_different() {
         for (one, other) in [("कि", "कु"), ("กี", "กุ"), ("が", "か")] {
-            assert_ne!(searchable(one), searchable(other), "{one}");
+            assert_ne!(to_searchable(one), to_searchable(other), "{one}");
         }
     }
 
     #[test]
     fn nothing_below_a_space_remains() {
-        let folded = searchable("\u{0}a\u{1}\tb\u{7f}ü\u{85}\n");
+        let folded = to_searchable("\u{0}a\u{1}\tb\u{7f}ü\u{85}\n");
         assert_eq!(folded, "a b u");
     }
 

@@ -36,7 +36,7 @@ pub(super) fn trim(text: &str) -> &str {
 
 /// Letters that have two encodings which look the same. Each pair lists the unusual one first.
 /// Unicode normalisation does not unify them.
-const DUAL_ENCODINGS: [(&str, &str); 10] = [
+const LETTERS_WITH_TWO_ENCODINGS: [(&str, &str); 10] = [
     // Malayalam letters for final consonants, and the Bengali one. Older keyboards write the
     // consonant, a virama and an invisible joiner.
     ("\u{d15}\u{d4d}\u{200d}", "\u{d7f}"),
@@ -54,10 +54,10 @@ const DUAL_ENCODINGS: [(&str, &str); 10] = [
     ("\u{e40}\u{e40}", "\u{e41}"),
 ];
 
-/// Converts the letters of [`DUAL_ENCODINGS`] to their usual encoding.
+/// Converts the letters of [`LETTERS_WITH_TWO_ENCODINGS`] to their usual encoding.
 pub(super) fn to_usual_encoding(text: &str) -> Cow<'_, str> {
     let mut usual = Cow::Borrowed(text);
-    for (other, letter) in DUAL_ENCODINGS {
+    for (other, letter) in LETTERS_WITH_TWO_ENCODINGS {
         if usual.contains(other) {
             usual = Cow::Owned(usual.replace(other, letter));
         }
@@ -65,10 +65,11 @@ pub(super) fn to_usual_encoding(text: &str) -> Cow<'_, str> {
     usual
 }
 
-/// Converts the letters of [`DUAL_ENCODINGS`] to their rare encoding, which older rules kept.
+/// Converts the letters of [`LETTERS_WITH_TWO_ENCODINGS`] to their rare encoding, which older rules
+/// kept.
 pub(super) fn to_rare_encoding(text: &str) -> String {
     let mut text = text.to_owned();
-    for (other, letter) in DUAL_ENCODINGS {
+    for (other, letter) in LETTERS_WITH_TWO_ENCODINGS {
         text = text.replace(letter, other);
     }
     text

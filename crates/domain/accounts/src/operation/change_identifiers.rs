@@ -7,7 +7,7 @@
 
 use holdfast_types::{Account, AccountId, FieldViolation, Identifier, IdentifierKind, Refusal, Rejection};
 
-use crate::check::{CheckedIdentifierChange, IdentifierArg};
+use crate::check::{CheckedIdentifierChange, RequestedIdentifier};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeIdentifiers, ChangeKind, Operation, View};
@@ -20,7 +20,7 @@ pub(crate) fn change_identifiers<'a, V: View>(
     draft.check.finish()?;
     let before = super::read_account_to_change(draft, change.etag.as_deref())?;
     let mut after = before.clone();
-    after.identifiers = apply_changes(draft, changes, &before)?;
+    after.identifiers = apply_identifier_changes(draft, changes, &before)?;
     Ok(AccountEffect::new(
         ChangeKind::IdentifiersChanged,
         Some(before),
@@ -29,7 +29,7 @@ pub(crate) fn change_identifiers<'a, V: View>(
 }
 
 /// Applies validated changes, and returns the account's new identifiers.
-pub(super) fn apply_changes<'a, V: View>(
+pub(super) fn apply_identifier_changes<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     changes: Vec<CheckedIdentifierChange<'a>>,
     before: &Account,
@@ -63,17 +63,17 @@ pub(super) fn apply_changes<'a, V: View>(
             }
         }
     }
-    list.finish(draft, &before.identifiers)
+    list.finish_and_update_claims(draft, &before.identifiers)
 }
 
 /// Takes an identifier from another account.
 fn take_identifier<V: View>(
     draft: &mut PlanDraft<'_, V>,
     from: &AccountId,
-    named: &IdentifierArg<'_>,
+    named: &RequestedIdentifier<'_>,
     index: u32,
 ) -> OpResult<Identifier, V> {
-    let from = draft.stored_id(from)?;
+    let from = draft.stored_spelling_of_id(from)?;
     if from == draft.request.account {
         let is_transaction = matches!(draft.request.operation, Operation::Transact(_));
         let list = if is_transaction {

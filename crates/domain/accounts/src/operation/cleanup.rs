@@ -24,7 +24,7 @@ pub(crate) fn clean_up_items<V: View>(
     let keys: Vec<ItemKey> = step.places.iter().map(|place| ItemKey::new(id, place)).collect();
     let rows: Vec<Option<Item>> = keys
         .iter()
-        .map(|key| draft.item_row(key))
+        .map(|key| draft.item_row_even_if_expired(key))
         .collect::<Result<_, _>>()?;
     let account = draft
         .load_account_inventory(id)?
@@ -38,7 +38,7 @@ pub(crate) fn clean_up_items<V: View>(
     if inventory.due.is_none() || inventory.visited != step.after || (destination.is_some() && !is_unchanged)
     {
         reached!("items.step-outdated");
-        return Ok(AccountEffect::none(account));
+        return Ok(AccountEffect::unchanged_account(account));
     }
     if step.after.is_none() && is_unchanged {
         draft.inventory_mut(id).soonest = None;
@@ -77,7 +77,7 @@ pub(crate) fn clean_up_items<V: View>(
     if step.through.is_none() {
         finish_cleanup(draft, id, destination);
     }
-    Ok(AccountEffect::none(account))
+    Ok(AccountEffect::unchanged_account(account))
 }
 
 /// Moves an item to the account `to`, unless that account has an item with the same key. Returns
@@ -93,7 +93,7 @@ fn move_item<V: View>(
         return Ok(false);
     }
     reached!("items.moved");
-    draft.replace_item(key, None)?;
+    draft.replace_item_without_hold_copy(key, None)?;
     draft.set_item(&there, Some(item))?;
     Ok(true)
 }

@@ -43,7 +43,7 @@ pub(super) fn create_code<'a, V: View>(
     };
     let (identifier, pending) = match listed {
         Some(listed) => (listed.canonical, pending.replaces.map(|_| pending)),
-        None if may_add_identifier(draft, new.purpose)? => {
+        None if code_may_add_identifier(draft, new.purpose)? => {
             let wanted = to_verified_identifier(&pending, &new.method);
             (
                 draft.check.validate_pending_identifier(&wanted)?.named.canonical,
@@ -69,7 +69,7 @@ pub(super) fn create_code<'a, V: View>(
     if new.purpose.grants_access() {
         draft.add_required_right(RequiredRight::LetIn);
     }
-    Ok(AccountEffect::about(
+    Ok(AccountEffect::for_identifier_event(
         ChangeKind::VerificationRequested,
         account,
         identifier.kind,
@@ -93,7 +93,7 @@ fn read_account_for_code<V: View>(
 
 /// Whether a code with this purpose may target an identifier that the account lacks. That is
 /// forbidden if the code also grants access and the account already has credentials.
-fn may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
+fn code_may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
     Ok(purpose.adds_identifier() && (!purpose.grants_access() || draft.credentials()?.is_empty()))
 }
 
@@ -132,7 +132,7 @@ fn evict_code_if_full(
     }
 }
 
-pub(super) fn redeem<V: View>(
+pub(super) fn redeem_verification_code<V: View>(
     draft: &mut PlanDraft<'_, V>,
     redemption: &Redemption,
 ) -> OpResult<AccountEffect, V> {
@@ -142,7 +142,7 @@ pub(super) fn redeem<V: View>(
     let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
-    after.identifiers = verified_identifiers(draft, &before, &code)?;
+    after.identifiers = identifiers_after_verification(draft, &before, &code)?;
     if let Some((id, hash)) = &redemption.password {
         set_password(draft, *id, hash)?;
     }
@@ -196,7 +196,7 @@ fn consume_code<V: View>(
 }
 
 /// The account's identifiers after the code's identifier is verified, and added if necessary.
-fn verified_identifiers<V: View>(
+fn identifiers_after_verification<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &Account,
     code: &VerificationCode,
@@ -222,19 +222,19 @@ fn verified_identifiers<V: View>(
             };
             list.verify(&own.canonical, &proof);
         }
-        (None, Some(pending)) if may_add_identifier(draft, code.purpose)? => {
+        (None, Some(pending)) if code_may_add_identifier(draft, code.purpose)? => {
             let new = to_verified_identifier(pending, &code.method);
             let wanted = draft.check.validate_pending_identifier(&new)?;
             // The realm's rules may have changed, so that the spelling now means a different phone
             // number than the one that received the code.
-            if !has_hash(realm, &wanted.named.canonical, code.identifier) {
+            if !identifier_matches_hash(realm, &wanted.named.canonical, code.identifier) {
                 return Err(OperationError::Refused(Refusal::VerificationCodeExpired));
             }
             list.push(wanted, replaced.cloned(), now);
         }
         (None, _) => return Err(OperationError::Refused(IDENTIFIER_NOT_FOUND)),
     }
-    list.finish(draft, &account.identifiers)
+    list.finish_and_update_claims(draft, &account.identifiers)
 }
 
 /// The account's identifier that has this hash.
@@ -244,10 +244,10 @@ fn find_identifier_by_hash<'a>(
     hash: [u8; 32],
 ) -> Option<&'a Identifier> {
     let mut identifiers = account.identifiers.iter();
-    identifiers.find(|one| has_hash(realm, &one.canonical, hash))
+    identifiers.find(|one| identifier_matches_hash(realm, &one.canonical, hash))
 }
 
-fn has_hash(realm: &Realm, identifier: &CanonicalIdentifier, hash: [u8; 32]) -> bool {
+fn identifier_matches_hash(realm: &Realm, identifier: &CanonicalIdentifier, hash: [u8; 32]) -> bool {
     hash_of_identifier(realm, identifier) == hash
 }
 

@@ -16,7 +16,7 @@ use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::limits::{CONSENT_DECISIONS_MAX, CONSENT_TEXT_BYTES_MAX, DECISIONS_KEPT_PER_PURPOSE};
 use crate::{ChangeKind, ImportedSecrets, NewConsent, Row, RowKey, View, kind};
 
-pub(super) fn record_decision<V: View>(
+pub(super) fn record_consent_decision<V: View>(
     draft: &mut PlanDraft<'_, V>,
     new: &NewConsent,
 ) -> OpResult<AccountEffect, V> {
@@ -45,7 +45,7 @@ pub(super) fn record_decision<V: View>(
     match &new.key {
         Some((key_id, key)) => {
             super::require_changeable(&before)?;
-            if !has_own_key(&consents, &new.purpose) {
+            if !has_own_purpose_key(&consents, &new.purpose) {
                 consents.keys.push(PurposeKey {
                     purpose: new.purpose.clone(),
                     id: *key_id,
@@ -55,7 +55,7 @@ pub(super) fn record_decision<V: View>(
             }
         }
         None => {
-            destroy_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
+            destroy_purpose_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
             // Record the withdrawal for all keys of the purpose. A backup may still contain a key
             // that the current state has lost, through a restore or because secrets were discarded.
             if draft.has_feature(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
@@ -95,9 +95,9 @@ pub(super) fn reapply_withdrawal<V: View>(
     let mut consents = draft.read_or_default::<kind::Consents>(&before.id)?;
     let realm = draft.ctx.realm;
     let is_named = |one: &PurposeKey| one.id == key || wildcard_key_id(realm, &one.purpose) == key;
-    let gone = destroy_keys(draft, &before.id, &mut consents, is_named).pop();
+    let gone = destroy_purpose_keys(draft, &before.id, &mut consents, is_named).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
-        return Ok(AccountEffect::none(before));
+        return Ok(AccountEffect::unchanged_account(before));
     };
     let decision = Decision {
         purpose: gone.purpose,
@@ -142,7 +142,7 @@ pub(super) fn replace_consents<V: View>(
         super::check_count_limit(CONSENT_DECISIONS_MAX, "consents", after.decisions.len())?;
     }
     for purpose in &withdrawn {
-        destroy_keys(draft, id, &mut after, |key| key.purpose == *purpose);
+        destroy_purpose_keys(draft, id, &mut after, |key| key.purpose == *purpose);
         draft.log_erasure(Erasure::Withdrawn {
             accounts: vec![id.clone()],
             key: wildcard_key_id(draft.ctx.realm, purpose),
@@ -180,7 +180,7 @@ pub(super) fn replace_consents<V: View>(
     Ok(())
 }
 
-fn has_own_key(consents: &Consents, purpose: &str) -> bool {
+fn has_own_purpose_key(consents: &Consents, purpose: &str) -> bool {
     consents
         .keys
         .iter()
@@ -201,7 +201,7 @@ fn destroy_withdrawn_keys<V: View>(
     consents: &mut Consents,
 ) {
     let granted = granted_purposes(consents);
-    destroy_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
+    destroy_purpose_keys(draft, holder, consents, |key| !granted.contains(&key.purpose));
 }
 
 /// Derives a new encryption key for a consent purpose. The seed is never stored, so the key cannot
@@ -222,7 +222,7 @@ fn derive_purpose_key(seed: &Secret<[u8; 32]>, purpose: String) -> PurposeKey {
 }
 
 /// Removes keys, and records each in the erasure ledger.
-fn destroy_keys<V: View>(
+fn destroy_purpose_keys<V: View>(
     draft: &mut PlanDraft<'_, V>,
     holder: &AccountId,
     consents: &mut Consents,
@@ -263,7 +263,7 @@ pub(super) fn merge_consents<V: View>(
     survivor: &AccountId,
     key_seed: Option<&Secret<[u8; 32]>>,
 ) -> OpResult<(), V> {
-    let Some(mut moved) = draft.find::<kind::Consents>(merged)? else {
+    let Some(mut moved) = draft.find_row::<kind::Consents>(merged)? else {
         return Ok(());
     };
     origins_mut(&mut moved).for_each(|origin| origin.push(merged.clone()));
@@ -280,7 +280,7 @@ pub(super) fn merge_consents<V: View>(
     )?;
     destroy_withdrawn_keys(draft, survivor, &mut all);
     for purpose in granted_purposes(&all) {
-        if let Some(seed) = key_seed.filter(|_| !has_own_key(&all, &purpose)) {
+        if let Some(seed) = key_seed.filter(|_| !has_own_purpose_key(&all, &purpose)) {
             all.keys.push(derive_purpose_key(seed, purpose));
         }
     }

@@ -45,7 +45,7 @@ pub(super) fn create_account<V: View>(
     for wanted in identifiers {
         list.push(wanted, None, now);
     }
-    let identifiers = list.finish(draft, &[])?;
+    let identifiers = list.finish_and_update_claims(draft, &[])?;
     match new.secrets {
         Some(_) => super::imported_secrets::store_imported_secrets(draft, new, true)?,
         None => super::imported_credentials::add_imported_credentials(draft, &new.credentials),

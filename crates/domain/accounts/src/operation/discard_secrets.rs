@@ -18,7 +18,7 @@ pub(super) fn discard_undecryptable<V: View>(
 ) -> OpResult<AccountEffect, V> {
     if draft.request.account.is_realm() {
         clear_inventory(draft)?;
-        return Ok(AccountEffect::none(Account::of_realm()));
+        return Ok(AccountEffect::unchanged_account(Account::of_realm()));
     }
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let (kind, may_be_a_factor) = match lost {
@@ -33,7 +33,7 @@ pub(super) fn discard_undecryptable<V: View>(
         UndecryptableData::Items => (None, clear_inventory(draft)?),
     };
     if matches!(before.state(), AccountState::Deleted | AccountState::Merged) {
-        return Ok(AccountEffect::none(before));
+        return Ok(AccountEffect::unchanged_account(before));
     }
     let restriction = Restriction {
         code: SECRETS_LOST_RESTRICTION.into(),
@@ -45,7 +45,7 @@ pub(super) fn discard_undecryptable<V: View>(
         may_be_a_factor && super::restriction::add_or_extend_restriction(&mut after, restriction);
     Ok(match is_restricted.then_some(ChangeKind::Updated).or(kind) {
         Some(kind) => AccountEffect::new(kind, Some(before), after).with_reason("the root key was lost"),
-        None => AccountEffect::none(before),
+        None => AccountEffect::unchanged_account(before),
     })
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn expire_session<V: View>(
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let key = ItemKey::new(&draft.request.account, place);
-    let row = draft.item_row(&key)?;
+    let row = draft.item_row_even_if_expired(&key)?;
     let account = draft.load_account_inventory(&key.account)?.cloned();
     draft.require_no_item_move(&key.account)?;
     match row.filter(|item| item.due() == Some(deadline)) {
@@ -35,5 +35,5 @@ pub(crate) fn expire_session<V: View>(
             }
         }
     }
-    Ok(AccountEffect::none(account.unwrap_or_else(Account::of_realm)))
+    Ok(AccountEffect::unchanged_account(account.unwrap_or_else(Account::of_realm)))
 }

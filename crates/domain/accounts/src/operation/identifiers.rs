@@ -14,7 +14,7 @@ pub(crate) fn run_identifier_operation<'a, V: View>(
     match operation {
         IdentifierOperation::Release(identifier) => release_from_quarantine(draft, identifier),
         IdentifierOperation::CreateCode(new) => codes::create_code(draft, new),
-        IdentifierOperation::RedeemCode(redemption) => codes::redeem(draft, redemption),
+        IdentifierOperation::RedeemCode(redemption) => codes::redeem_verification_code(draft, redemption),
     }
 }
 
@@ -25,7 +25,7 @@ fn release_from_quarantine<'a, V: View>(
     identifier: &'a IdentifierRef,
 ) -> OpResult<AccountEffect, V> {
     let request = draft.request;
-    let named = draft.check.validate_release(identifier, &request.actor.reason)?;
+    let named = draft.check.validate_quarantine_release(identifier, &request.actor.reason)?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let safe_time = draft.ctx.safe_time();
     let rests = |claim: &Claim| {
@@ -37,14 +37,14 @@ fn release_from_quarantine<'a, V: View>(
         // Read each claim without a guard first, and guard only those that are released. Another
         // claim can become quarantined for this account only if the account changes, and the plan
         // has a guard on the account.
-        if draft.peek_claim(&form)?.as_ref().is_some_and(rests) {
+        if draft.read_claim_unguarded(&form)?.as_ref().is_some_and(rests) {
             draft.claim(&form)?;
             draft.delete(RowKey::Claim(form));
             is_released = true;
         }
     }
     match is_released {
-        true => Ok(AccountEffect::about(
+        true => Ok(AccountEffect::for_identifier_event(
             ChangeKind::IdentifierReleased,
             account,
             identifier.kind,

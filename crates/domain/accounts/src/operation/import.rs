@@ -6,7 +6,7 @@ use holdfast_types::{Account, AccountState, Refusal};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::operation::create::{check_id_spellings_unused, create_account};
-use crate::operation::patch::patch;
+use crate::operation::patch::patch_existing_account;
 use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
 
 pub(crate) fn import<'a, V: View>(
@@ -29,7 +29,7 @@ pub(crate) fn import<'a, V: View>(
         _ if found.state() == AccountState::Deleted => {
             return Err(OperationError::Refused(Refusal::AccountPurged));
         }
-        ImportMode::Skip => return Ok(AccountEffect::none(found)),
+        ImportMode::Skip => return Ok(AccountEffect::unchanged_account(found)),
         ImportMode::Mirror | ImportMode::Compare => {
             unreachable!("these modes have an operation of their own")
         }
@@ -37,7 +37,7 @@ pub(crate) fn import<'a, V: View>(
     }
     super::check_etag(draft, found.revision, edit.etag.as_deref())?;
     if mode == ImportMode::Patch {
-        return patch(draft, new, &edit.remove_attributes, identifiers, found);
+        return patch_existing_account(draft, new, &edit.remove_attributes, identifiers, found);
     }
     super::imported_credentials::update_imported_credentials(draft, &new.credentials)?;
     let now = draft.ctx.now;
@@ -51,7 +51,7 @@ pub(crate) fn import<'a, V: View>(
         display_name: new.display_name.clone(),
         locale: new.locale.clone(),
         time_zone: new.time_zone.clone(),
-        identifiers: list.finish(draft, &found.identifiers)?,
+        identifiers: list.finish_and_update_claims(draft, &found.identifiers)?,
         attributes: super::build_attributes(&new.attributes, now),
         labels: new.labels.clone(),
         restrictions: super::build_restrictions(

@@ -4,13 +4,13 @@ use super::{legal_hold, merge, purge, restriction};
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::{ChangeKind, Lifecycle, View};
 
-pub(crate) fn run_lifecycle<V: View>(
+pub(crate) fn run_lifecycle_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     change: &Lifecycle,
 ) -> OpResult<AccountEffect, V> {
     match change {
-        Lifecycle::AddRestriction(new) => restriction::add(draft, new),
-        Lifecycle::RemoveRestriction { code, etag } => restriction::remove(draft, code, etag.as_deref()),
+        Lifecycle::AddRestriction(new) => restriction::restrict_account(draft, new),
+        Lifecycle::RemoveRestriction { code, etag } => restriction::remove_restriction(draft, code, etag.as_deref()),
         Lifecycle::EndRestrictions { deadline } => restriction::remove_expired_restrictions(draft, *deadline),
         Lifecycle::EndSessions { .. } => end_sessions(draft),
         Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place_hold(draft, case_reference),

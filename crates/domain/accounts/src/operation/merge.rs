@@ -19,7 +19,7 @@ use holdfast_types::{
 use super::{check_count_limit, consent, credentials, restriction};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
-use crate::limits::{CREDENTIALS_MAX, MERGES_MAX, RESTRICTIONS_MAX};
+use crate::limits::{CREDENTIALS_MAX, UNDOABLE_MERGES_MAX, RESTRICTIONS_MAX};
 use crate::secrets::is_retired;
 use crate::{ChangeKind, DueAction, DueKey, MovedByMerge, Remains, Row, RowKey, View, items, kind};
 
@@ -33,7 +33,7 @@ pub(super) fn merge<V: View>(
     key_seed: Option<&Secret<[u8; 32]>>,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
-    let merged = draft.stored_id(merged)?;
+    let merged = draft.stored_spelling_of_id(merged)?;
     if merged == draft.request.account {
         let otherwise = "is the account itself; name the account that it takes over";
         let violation = FieldViolation::new("merged_account", otherwise);
@@ -42,7 +42,7 @@ pub(super) fn merge<V: View>(
     let survivor = super::read_account_to_change(draft, None)?;
     let other = read_account_to_merge(draft, &merged)?;
     let mut all_remains = draft.read_or_default::<kind::Remains>(&survivor.id)?;
-    check_count_limit(MERGES_MAX, "merges", all_remains.len() + 1)?;
+    check_count_limit(UNDOABLE_MERGES_MAX, "merges", all_remains.len() + 1)?;
     items::merge_items(draft, &other.id, &survivor.id)?;
     consent::merge_consents(draft, &other.id, &survivor.id, key_seed)?;
     let mut after = survivor.clone();
@@ -73,7 +73,7 @@ pub(super) fn merge<V: View>(
     });
     let identifiers = join_identifiers(&survivor.identifiers, &other.identifiers);
     draft.change_other_account(ChangeKind::Merged, other, emptied);
-    after.identifiers = IdentifierList::of(&identifiers).finish(draft, &survivor.identifiers)?;
+    after.identifiers = IdentifierList::of(&identifiers).finish_and_update_claims(draft, &survivor.identifiers)?;
     draft.delete(RowKey::Activity(merged.clone()));
     draft.delete(RowKey::VerificationCodes(merged));
     all_remains.push(remains);
@@ -208,7 +208,7 @@ pub(super) fn undo_merge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Acco
         let activity = Row::Activity(remains.activity.clone());
         draft.put(RowKey::Activity(before.id.clone()), activity);
     }
-    return_credentials(draft, &survivor.id, &remains)?;
+    move_credentials_back(draft, &survivor.id, &remains)?;
     let mut rest = survivor.clone();
     let mut after = split_merged_account(&mut rest, remains, &mut all_remains, before.update_time);
     store_undo_data(draft, &survivor.id, all_remains);
@@ -216,12 +216,12 @@ pub(super) fn undo_merge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<Acco
     // them, or that data could now be purged.
     after.legal_holds.clone_from(&rest.legal_holds);
     draft.change_other_account(ChangeKind::MergeUndone, survivor, rest);
-    after.identifiers = IdentifierList::of(&after.identifiers).finish(draft, &[])?;
+    after.identifiers = IdentifierList::of(&after.identifiers).finish_and_update_claims(draft, &[])?;
     Ok(AccountEffect::new(ChangeKind::MergeUndone, Some(before), after))
 }
 
 /// Returns the moved credentials to the account, if the survivor still has them.
-fn return_credentials<V: View>(
+fn move_credentials_back<V: View>(
     draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
     remains: &Remains,
@@ -314,7 +314,7 @@ pub(super) fn finalize_merge<V: View>(
         subject: account.id.clone(),
         action: DueAction::EndMerge,
     };
-    let is_due = draft.find::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.safe_time() >= deadline;
+    let is_due = draft.find_row::<kind::Due>(&due(deadline))?.is_some() && draft.ctx.safe_time() >= deadline;
     let (true, Some(merge)) = (is_due, &account.merge) else {
         return Err(OperationError::Refused(Refusal::StateForbids {
             state: account.state(),
@@ -329,9 +329,9 @@ pub(super) fn finalize_merge<V: View>(
         let mut all_remains = draft.read_or_default::<kind::Remains>(&merge.survivor)?;
         all_remains.retain(|remains| remains.account.id != account.id);
         store_undo_data(draft, &merge.survivor, all_remains);
-        items::end_merge(draft, &account.id)?;
+        items::delete_items_of_merged_account(draft, &account.id)?;
     }
-    Ok(AccountEffect::none(account))
+    Ok(AccountEffect::unchanged_account(account))
 }
 
 fn restriction_codes(restrictions: &[Restriction]) -> BTreeSet<String> {

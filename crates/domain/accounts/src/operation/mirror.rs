@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 
 use super::create::{build_account, check_id_spellings_unused};
-use super::restore::{check_times, restore_times};
+use super::restore::{check_no_future_times, restore_times_and_actors};
 use crate::check::IdentifierToAdd;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
@@ -59,7 +59,7 @@ pub(crate) fn mirror<'a, V: View>(
         reject_if_source_differs(draft, own.as_ref(), &of_source, lacks_a_use)?;
         return Ok(AccountEffect {
             refusal,
-            ..AccountEffect::none(found.unwrap_or(after))
+            ..AccountEffect::unchanged_account(found.unwrap_or(after))
         });
     }
     let kind = match &found {
@@ -67,7 +67,7 @@ pub(crate) fn mirror<'a, V: View>(
         Some(found) if *found == after && beside.is_empty() => {
             return Ok(AccountEffect {
                 refusal,
-                ..AccountEffect::none(after)
+                ..AccountEffect::unchanged_account(after)
             });
         }
         Some(found) if found.deletion != after.deletion => after
@@ -154,18 +154,18 @@ fn differing_subfields<V: View>(
 }
 
 /// A result, and the refusal if one of the imported identifiers had to be left out.
-type WithRefusal<T> = (T, Option<Refusal>);
+type WithOptionalRefusal<T> = (T, Option<Refusal>);
 
 fn copy_source_row<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     found: Option<&Account>,
     new: &'a NewAccount,
     past: &RestoredAccountHistory,
-) -> OpResult<WithRefusal<Account>, V> {
+) -> OpResult<WithOptionalRefusal<Account>, V> {
     let wanted = draft.check.validate_restored_account(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
-    check_times(&mut draft.check, draft.ctx.now, past);
+    check_no_future_times(&mut draft.check, draft.ctx.now, past);
     draft.check.validate_restriction_actors(&past.restriction_actors);
     let is_held = found.is_some_and(|found| !found.legal_holds.is_empty());
     let otherwise = "are set, but a mirror places none. Use PlaceLegalHold, or import with `restore`";
@@ -190,10 +190,10 @@ fn copy_source_row<'a, V: View>(
         .restrictions
         .retain(|one| one.is_in_force(draft.ctx.log_clock));
     if let Some(found) = found {
-        keep_field_metadata(found, &mut after, &wanted);
+        keep_metadata_of_unchanged_fields(found, &mut after, &wanted);
     }
     after.create_time = past.create_time.unwrap_or(after.create_time);
-    restore_times(&mut after, &wanted, past);
+    restore_times_and_actors(&mut after, &wanted, past);
     super::imported_secrets::store_imported_secrets(draft, new, found.is_none())?;
     Ok((after, refusal))
 }
@@ -204,14 +204,14 @@ fn claim_available_identifiers<V: View>(
     draft: &mut PlanDraft<'_, V>,
     had: &[Identifier],
     wanted: &[IdentifierToAdd<'_>],
-) -> OpResult<WithRefusal<Vec<Identifier>>, V> {
+) -> OpResult<WithOptionalRefusal<Vec<Identifier>>, V> {
     let (mut taken, mut first) = (Vec::new(), None);
     loop {
         let mut list = IdentifierList::default();
         for one in wanted.iter().filter(|one| !taken.contains(&one.index)) {
             list.push(one.clone(), None, draft.ctx.now);
         }
-        match list.finish(draft, had) {
+        match list.finish_and_update_claims(draft, had) {
             Err(OperationError::Refused(refusal @ Refusal::IdentifierUnavailable { index, .. })) => {
                 draft.discard_writes();
                 taken.push(index);
@@ -224,7 +224,7 @@ fn claim_available_identifiers<V: View>(
 
 /// Keeps the stored metadata of unchanged fields, such as their times, because the source database
 /// usually lacks it.
-fn keep_field_metadata(found: &Account, after: &mut Account, wanted: &[IdentifierToAdd<'_>]) {
+fn keep_metadata_of_unchanged_fields(found: &Account, after: &mut Account, wanted: &[IdentifierToAdd<'_>]) {
     (after.revision, after.create_time, after.update_time) =
         (found.revision, found.create_time, found.update_time);
     after.legal_holds.clone_from(&found.legal_holds);
@@ -277,7 +277,7 @@ fn mirror_deletion<V: View>(draft: &mut PlanDraft<'_, V>, found: &Account) -> Op
         purged: false,
     };
     let after = Account {
-        identifiers: IdentifierList::default().finish(draft, &found.identifiers)?,
+        identifiers: IdentifierList::default().finish_and_update_claims(draft, &found.identifiers)?,
         deletion: found.deletion.or(Some(deletion)),
         ..found.clone()
     };

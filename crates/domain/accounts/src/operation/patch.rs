@@ -20,7 +20,7 @@ use crate::limits::{LABELS_MAX, RESTRICTIONS_MAX};
 use crate::{ChangeKind, NewAccount, View};
 
 /// Patches the existing account `found`. `identifiers` are the import item's identifiers.
-pub(super) fn patch<V: View>(
+pub(super) fn patch_existing_account<V: View>(
     draft: &mut PlanDraft<'_, V>,
     item: &NewAccount,
     remove_attributes: &BTreeSet<String>,
@@ -76,7 +76,7 @@ pub(super) fn patch<V: View>(
         }
         list.push(wanted, before, now);
     }
-    after.identifiers = list.finish(draft, &found.identifiers)?;
+    after.identifiers = list.finish_and_update_claims(draft, &found.identifiers)?;
     keep_verification_times(&mut after.identifiers, &found.identifiers, now);
     let has_new_credentials =
         super::imported_credentials::update_imported_credentials(draft, &item.credentials)?;
@@ -85,7 +85,7 @@ pub(super) fn patch<V: View>(
     }
     Ok(match has_new_credentials {
         true => AccountEffect::new(ChangeKind::CredentialsChanged, Some(found), after),
-        false => AccountEffect::none(found),
+        false => AccountEffect::unchanged_account(found),
     })
 }
 

@@ -9,13 +9,13 @@ pub(crate) fn run_privacy_change<V: View>(
     change: &Privacy,
 ) -> OpResult<AccountEffect, V> {
     match change {
-        Privacy::Consent(new) => consent::record_decision(draft, new),
+        Privacy::Consent(new) => consent::record_consent_decision(draft, new),
         Privacy::GiveUp(lost) => super::discard_secrets::discard_undecryptable(draft, *lost),
         Privacy::Retain => apply_retention(draft, true),
         Privacy::ExpireAttributes => apply_retention(draft, false),
         Privacy::PurgeAgain => purge::reapply_purge(draft),
         Privacy::WithdrawAgain(key) => consent::reapply_withdrawal(draft, *key),
-        Privacy::Reinstate(later) => reinstate::reinstate(draft, later),
+        Privacy::Reinstate(later) => reinstate::reapply_later_changes(draft, later),
     }
 }
 
@@ -29,7 +29,7 @@ fn apply_retention<V: View>(draft: &mut PlanDraft<'_, V>, may_delete: bool) -> O
     }
     let names = retention::expired_attributes(rules, &before, ctx.safe_time());
     if names.is_empty() {
-        return Ok(AccountEffect::none(before));
+        return Ok(AccountEffect::unchanged_account(before));
     }
     let mut after = before.clone();
     after.attributes.retain(|name, _| !names.contains(name));

@@ -22,7 +22,7 @@ pub(crate) fn purge<V: View>(draft: &mut PlanDraft<'_, V>, deadline: Millis) -> 
         subject: before.id.clone(),
         action: DueAction::PurgeAccount,
     };
-    let planned = draft.find::<kind::Due>(&due)?.is_some();
+    let planned = draft.find_row::<kind::Due>(&due)?.is_some();
     if !planned || draft.ctx.safe_time() < deadline {
         reached!("account.purge-not-due-any-more");
         return Err(OperationError::Refused(Refusal::StateForbids {
@@ -77,7 +77,7 @@ pub(super) fn reapply_purge<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<A
     });
     match draft.account()? {
         Some(gone) if matches!(gone.state(), AccountState::Deleted | AccountState::Merged) => {
-            Ok(AccountEffect::none(gone))
+            Ok(AccountEffect::unchanged_account(gone))
         }
         Some(before) => erase_account_data(draft, before, deletion),
         None => {
@@ -98,7 +98,7 @@ fn erase_account_data<V: View>(
     deletion: Option<Deletion>,
 ) -> OpResult<AccountEffect, V> {
     let after = Account {
-        identifiers: IdentifierList::default().finish(draft, &before.identifiers)?,
+        identifiers: IdentifierList::default().finish_and_update_claims(draft, &before.identifiers)?,
         deletion,
         ..before.to_empty_account()
     };

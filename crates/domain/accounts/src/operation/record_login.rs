@@ -12,7 +12,7 @@ use holdfast_types::{
 };
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
-use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_WRITE_INTERVAL_MS, RESTRICTIONS_MAX};
+use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_ACTIVITY_WRITE_INTERVAL_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, ConsumedLoginProof, Context, Login, Row, RowKey, View, kind};
 
 /// The code of the restriction that locks an account after too many failed logins.
@@ -72,13 +72,13 @@ pub(crate) fn record_login<'a, V: View>(
             Some(restricted) => {
                 AccountEffect::new(ChangeKind::Updated, Some(account), restricted).with_reason(LOCKOUT_REASON)
             }
-            None => AccountEffect::none(account),
+            None => AccountEffect::unchanged_account(account),
         }
     } else if is_followed {
         let account = super::read_existing_account(draft)?;
         AccountEffect::new(ChangeKind::CredentialsChanged, Some(account.clone()), account)
     } else {
-        AccountEffect::none(standing)
+        AccountEffect::unchanged_account(standing)
     };
     let stored = session.map(|session| super::transact(draft, session));
     Ok(AccountEffect {
@@ -134,7 +134,7 @@ fn consume_login_credentials<V: View>(
         super::check_etag(draft, credential.revision, used.etag.as_deref())?;
         let value = credential.value.clone();
         consume_credential(draft, credential, used.what, time)?;
-        let is_recent = |last: Millis| time < last.plus(LOGIN_WRITE_INTERVAL_MS);
+        let is_recent = |last: Millis| time < last.plus(LOGIN_ACTIVITY_WRITE_INTERVAL_MS);
         if credential.value == value && credential.last_use_time.is_some_and(is_recent) {
             continue;
         }
@@ -257,6 +257,6 @@ fn record_attempt(activity: &mut LoginActivity, succeeded: bool, attempt: LoginA
 /// is not stored, so that frequent logins do not rewrite the activity row each time.
 fn is_recent_duplicate(attempt: &LoginAttempt, last: Option<&LoginAttempt>) -> bool {
     last.is_some_and(|last| {
-        last.method == attempt.method && attempt.time < last.time.plus(LOGIN_WRITE_INTERVAL_MS)
+        last.method == attempt.method && attempt.time < last.time.plus(LOGIN_ACTIVITY_WRITE_INTERVAL_MS)
     })
 }

@@ -9,7 +9,7 @@ use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::{ChangeKind, Reinstatement, View};
 
-pub(super) fn reinstate<V: View>(
+pub(super) fn reapply_later_changes<V: View>(
     draft: &mut PlanDraft<'_, V>,
     later: &Reinstatement,
 ) -> OpResult<AccountEffect, V> {
@@ -45,7 +45,7 @@ pub(super) fn reinstate<V: View>(
         for one in &later.removed {
             list.remove_by_claim_bytes(&one.claim_bytes());
         }
-        after.identifiers = list.finish(draft, &before.identifiers)?;
+        after.identifiers = list.finish_and_update_claims(draft, &before.identifiers)?;
     }
     let kind = match (before.deletion, after.deletion) {
         (None, Some(_)) => ChangeKind::DeletionRequested,
@@ -54,7 +54,7 @@ pub(super) fn reinstate<V: View>(
         _ if after.identifiers != before.identifiers => ChangeKind::IdentifiersChanged,
         // An undeletion counts as a change even if the deletion came after the restored point in
         // time. Otherwise a retention rule would find the account inactive, and delete it again.
-        _ if after == before && later.deletion != Some(None) => return Ok(AccountEffect::none(before)),
+        _ if after == before && later.deletion != Some(None) => return Ok(AccountEffect::unchanged_account(before)),
         _ => ChangeKind::Updated,
     };
     Ok(AccountEffect::new(kind, Some(before), after))

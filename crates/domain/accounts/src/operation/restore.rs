@@ -27,7 +27,7 @@ pub(crate) fn restore<'a, V: View>(
     let identifiers = draft.check.validate_restored_account(new);
     // Attribute names are valid from here on, so they can be part of a violation's path.
     draft.check.finish()?;
-    check_times(&mut draft.check, now, past);
+    check_no_future_times(&mut draft.check, now, past);
     draft.check.validate_legal_holds(&past.legal_holds);
     draft.check.validate_restriction_actors(&past.restriction_actors);
     if let Some(deletion) = &past.deletion {
@@ -40,7 +40,7 @@ pub(crate) fn restore<'a, V: View>(
         return match found.state() {
             _ if !skip_existing => Err(OperationError::Refused(Refusal::AccountExists)),
             AccountState::Deleted if !purged => Err(OperationError::Refused(Refusal::AccountPurged)),
-            _ => Ok(AccountEffect::none(found)),
+            _ => Ok(AccountEffect::unchanged_account(found)),
         };
     }
     let mut effect = create_account(draft, new, identifiers.clone())?;
@@ -51,7 +51,7 @@ pub(crate) fn restore<'a, V: View>(
         (None, Some(deletion)) => deletion.request_time.min(now),
         (None, None) => now,
     };
-    restore_times(account, &identifiers, past);
+    restore_times_and_actors(account, &identifiers, past);
     account.legal_holds.clone_from(&past.legal_holds);
     account.merge = past.merged_into.clone().map(|survivor| Merge {
         survivor,
@@ -67,7 +67,7 @@ pub(crate) fn restore<'a, V: View>(
 }
 
 /// Sets the times and actors of identifiers, attributes and restrictions from `past`.
-pub(super) fn restore_times(
+pub(super) fn restore_times_and_actors(
     account: &mut Account,
     identifiers: &[IdentifierToAdd<'_>],
     past: &RestoredAccountHistory,
@@ -100,7 +100,7 @@ pub(super) fn restore_times(
 }
 
 /// Checks that no time is in the future.
-pub(super) fn check_times(check: &mut Check<'_>, now: Millis, past: &RestoredAccountHistory) {
+pub(super) fn check_no_future_times(check: &mut Check<'_>, now: Millis, past: &RestoredAccountHistory) {
     let latest = now.plus(CLOCK_SKEW_MS_MAX);
     let mut happened = |field: fmt::Arguments<'_>, time: Millis| {
         check.require(time <= latest, field, "is in the future");

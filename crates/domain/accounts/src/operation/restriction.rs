@@ -10,7 +10,7 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::RESTRICTIONS_MAX;
 use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View, kind};
 
-pub(super) fn add<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -> OpResult<AccountEffect, V> {
+pub(super) fn restrict_account<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -> OpResult<AccountEffect, V> {
     draft.check.validate_restriction(new);
     draft.check.finish()?;
     let etag = new
@@ -37,7 +37,7 @@ pub(super) fn add<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
-pub(super) fn remove<V: View>(
+pub(super) fn remove_restriction<V: View>(
     draft: &mut PlanDraft<'_, V>,
     code: &str,
     etag: Option<&str>,
@@ -80,7 +80,7 @@ pub(super) fn remove_expired_restrictions<V: View>(
         action: DueAction::EndRestrictions,
     };
     let safe_time = draft.ctx.safe_time();
-    if draft.find::<kind::Due>(&due)?.is_none() || safe_time < deadline {
+    if draft.find_row::<kind::Due>(&due)?.is_none() || safe_time < deadline {
         return Err(OperationError::Refused(Refusal::StateForbids {
             state: before.state(),
         }));

@@ -12,9 +12,9 @@ mod steps;
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
 
-use self::steps::StepResults;
+use self::steps::TransactionProgress;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
-use crate::evaluate::check_limits;
+use crate::evaluate::check_account_limits;
 use crate::items::require_usable_account;
 use crate::{
     ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartResult, Transaction, View, record_bytes,
@@ -22,11 +22,11 @@ use crate::{
 
 /// The maximum bytes that one transaction may replace or delete under a legal hold. The copies are
 /// part of its log entry, which delays all other writes.
-const LEGAL_HOLD_BYTES_MAX: usize = 2 * 1024 * 1024;
+const LEGAL_HOLD_COPY_BYTES_MAX: usize = 2 * 1024 * 1024;
 /// The maximum bytes that one transaction may rewrite, because a large log entry delays all other
 /// writes. This counts the values that the transaction takes (reads and deletes) or whose expiry it
 /// changes, and the account records that it updates.
-const REWRITTEN_BYTES_MAX: usize = 1024 * 1024;
+const TRANSACTION_REWRITE_BYTES_MAX: usize = 1024 * 1024;
 
 pub(crate) fn transact<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
@@ -36,35 +36,36 @@ pub(crate) fn transact<'a, V: View>(
         .check
         .validate_transaction(transaction, draft.request.account.is_realm());
     draft.check.finish()?;
-    let (parties, mut progress) = (resolve_account_parts(draft, transaction)?, StepResults::default());
+    let parties = resolve_account_parts(draft, transaction)?;
+    let mut progress = TransactionProgress::default();
     // Read all rows before anything can be refused, so that disk reads are batched.
-    for_each_part(&parties, |party| party.read_rows(draft))?;
+    for_each_part(&parties, |party| party.load_items_and_inventory(draft))?;
     for_each_part(&parties, |party| party.check_preconditions(draft))?;
     // Deletes and takes come first, so that a unique key can go from one account to another.
     for deletes in [true, false] {
         for_each_part(&parties, |party| party.run_steps(draft, deletes, &mut progress))?;
     }
     for key in std::mem::take(&mut progress.logins) {
-        draft.evict_sessions_for(&key)?;
+        draft.evict_sessions_to_make_room_for(&key)?;
     }
     super::check_count_limit(
-        LEGAL_HOLD_BYTES_MAX,
+        LEGAL_HOLD_COPY_BYTES_MAX,
         "held_bytes",
-        draft.held_item_bytes() as usize,
+        draft.legal_hold_copy_bytes() as usize,
     )?;
     // Limits are checked after all steps, so that a transaction may add one item and delete
     // another.
     for_each_part(&parties, |party| {
         Ok(party
             .steps()
-            .try_for_each(|(_, step, key)| steps::check_limits(draft, step, key))?)
+            .try_for_each(|(_, step, key)| steps::check_collection_item_limit(draft, step, key))?)
     })?;
     if !transaction.parts.is_empty() {
         reached!("items.transaction-with-parts");
-        for_each_part(&parties, |party| party.update(draft, &mut progress))?;
+        for_each_part(&parties, |party| party.update_account_fields(draft, &mut progress))?;
     }
     super::check_count_limit(
-        REWRITTEN_BYTES_MAX,
+        TRANSACTION_REWRITE_BYTES_MAX,
         "rewritten_bytes",
         progress.rewritten_bytes as usize,
     )?;
@@ -89,12 +90,12 @@ pub(crate) fn transact<'a, V: View>(
             super::update::apply_field_updates(draft, update, &mut after);
         }
         if let Some(changes) = identifiers {
-            after.identifiers = super::change_identifiers::apply_changes(draft, changes, &before)?;
+            after.identifiers = super::change_identifiers::apply_identifier_changes(draft, changes, &before)?;
             kind = ChangeKind::IdentifiersChanged;
         }
         AccountEffect::new(kind, Some(before), after)
     } else {
-        AccountEffect::none(parties[0].account_before_transaction(draft)?.clone())
+        AccountEffect::unchanged_account(parties[0].account_before_transaction(draft)?.clone())
     };
     Ok(AccountEffect {
         items: Some(progress.done),
@@ -118,7 +119,7 @@ fn resolve_account_parts<'t, V: View>(
     for (at, part) in (0..).zip(&transaction.parts) {
         // Compare the ids as they are stored, because two spellings of a UUID may name the same
         // account.
-        let id = draft.stored_id(part.account.as_ref().unwrap_or(&draft.request.account))?;
+        let id = draft.stored_spelling_of_id(part.account.as_ref().unwrap_or(&draft.request.account))?;
         if let Some(first) = parties.iter().position(|party| party.id == id) {
             let why = format!("is the account of parts[{first}]; give each account one part");
             let violation = FieldViolation::new(format!("parts[{at}].name"), why);
@@ -139,7 +140,7 @@ fn find_item_owner<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemStep) -> Op
     if let Some(owner) = draft.unique_key_owner(&step.place)? {
         draft.require_no_item_move(&owner)?;
         let is_visible = !draft.inventory(&owner).is_set_aside
-            && draft.item(&ItemKey::new(&owner, &step.place))?.is_some();
+            && draft.live_item(&ItemKey::new(&owner, &step.place))?.is_some();
         // A delete also applies to an item that is currently hidden, because undoing a merge or
         // setting the log clock back would make it visible again.
         if is_visible || step.action == ItemAction::Delete {
@@ -202,9 +203,9 @@ impl<'t> AccountPart<'t> {
         steps.map(|((index, step), key)| (index, step, key))
     }
 
-    fn read_rows<V: View>(&self, draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
+    fn load_items_and_inventory<V: View>(&self, draft: &mut PlanDraft<'_, V>) -> OpResult<(), V> {
         for key in self.keys.iter().filter(|key| !key.place.key.is_empty()) {
-            draft.item_row(key)?;
+            draft.item_row_even_if_expired(key)?;
         }
         draft.load_account_inventory(&self.id).map(drop)
     }
@@ -267,7 +268,7 @@ impl<'t> AccountPart<'t> {
                     (ItemAction::Delete, ItemCondition::Present | ItemCondition::Etag(_)) => {
                         draft.item_unless_surely_expired(key)?
                     }
-                    _ => draft.item(key)?,
+                    _ => draft.live_item(key)?,
                 };
                 steps::check_condition(&step.condition, item.as_ref())
                     .map_err(|obstacle| Refusal::Item { index, obstacle })?;
@@ -281,7 +282,7 @@ impl<'t> AccountPart<'t> {
         &self,
         draft: &mut PlanDraft<'_, V>,
         deletes: bool,
-        progress: &mut StepResults,
+        progress: &mut TransactionProgress,
     ) -> OpResult<(), V> {
         for step @ (_, ItemStep { action, .. }, key) in self.steps() {
             if matches!(action, ItemAction::Delete | ItemAction::Take) != deletes {
@@ -290,9 +291,9 @@ impl<'t> AccountPart<'t> {
             let session = sessions::authorize_session_write(draft, step, progress)?;
             if planted!("half-a-transfer") && self.part == Some(1) && matches!(action, ItemAction::Add { .. })
             {
-                let before = draft.item(key)?;
+                let before = draft.live_item(key)?;
                 steps::run_step(draft, step, session, progress)?;
-                draft.replace_item(key, before)?;
+                draft.replace_item_without_hold_copy(key, before)?;
             } else {
                 steps::run_step(draft, step, session, progress)?;
             }
@@ -301,7 +302,7 @@ impl<'t> AccountPart<'t> {
     }
 
     /// Changes the fields of a part's account, and records the part's result.
-    fn update<V: View>(&self, draft: &mut PlanDraft<'_, V>, progress: &mut StepResults) -> OpResult<(), V> {
+    fn update_account_fields<V: View>(&self, draft: &mut PlanDraft<'_, V>, progress: &mut TransactionProgress) -> OpResult<(), V> {
         // At this point, an account is absent only if the transaction creates it.
         let mut revision = draft
             .load_account_inventory(&self.id)?
@@ -310,7 +311,7 @@ impl<'t> AccountPart<'t> {
             let before = draft.account_by_id(&self.id)?.ok_or(Refusal::AccountNotFound)?;
             let mut after = before.clone();
             super::update::apply_field_updates(draft, update, &mut after);
-            check_limits(Some(&before), &after, draft.record_bytes_max())?;
+            check_account_limits(Some(&before), &after, draft.record_bytes_max())?;
             // Count the account's record as rewritten bytes. Use the larger of the old and new
             // sizes, because a legal hold may store a copy of the old record.
             progress.rewritten_bytes += record_bytes(&before).max(record_bytes(&after));

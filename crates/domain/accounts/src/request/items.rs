@@ -132,7 +132,7 @@ pub enum StepPath {
 
 impl StepPath {
     /// The step's position in the request's list `writes`, if it is in that list.
-    pub(crate) fn write(self) -> Option<usize> {
+    pub(crate) fn index_in_writes(self) -> Option<usize> {
         match self {
             StepPath::Write(at) => Some(at),
             _ => None,

@@ -14,7 +14,7 @@ use crate::{Row, RowKey, View, kind};
 /// Invalidates the codes that a change of the account's record makes obsolete. A deletion or
 /// undeletion invalidates all. Adding or removing an identifier invalidates its codes, so a code
 /// does not work again when its address is added back.
-pub(super) fn invalidate_on_account_change<V: View>(
+pub(super) fn invalidate_codes_on_account_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: &Account,
     after: &Account,
@@ -49,7 +49,7 @@ pub(super) fn invalidate_on_account_change<V: View>(
 /// Invalidates verification codes after a password is set or revoked, because an intruder may hold
 /// any of them. `first` is the account, given only if this is its first password. The user is then
 /// signing up, so codes that only verify the account's unverified addresses stay valid.
-pub(super) fn invalidate_on_password_change<V: View>(
+pub(super) fn invalidate_codes_on_password_change<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &AccountId,
     first: Option<&Account>,

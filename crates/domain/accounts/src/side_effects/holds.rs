@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use holdfast_types::{Account, Feature, LegalHold};
 
 use crate::draft::PlanDraft;
-use crate::{HeldKey, RequiredRight, Row, RowKey, View};
+use crate::{HeldRevisionKey, RequiredRight, Row, RowKey, View};
 
 pub(super) fn preserve_held_revisions<V: View>(
     draft: &mut PlanDraft<'_, V>,
@@ -33,7 +33,7 @@ pub(super) fn preserve_held_revisions<V: View>(
     );
     let key = |revision| {
         let account = after.id.clone();
-        RowKey::Held(HeldKey { account, revision })
+        RowKey::Held(HeldRevisionKey { account, revision })
     };
     for revision in kept.difference(&keeps) {
         draft.delete(key(*revision));

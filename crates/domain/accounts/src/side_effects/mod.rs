@@ -20,8 +20,8 @@ use holdfast_types::{
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
-use crate::secrets::secrets;
-use crate::size::protective_bytes;
+use crate::secrets::credential_secrets;
+use crate::size::restriction_and_verification_bytes;
 use crate::{ChangeKind, RequiredRight, Row, RowKey, View, items, kind, usage_of};
 
 pub(crate) use codes::{invalidate_codes, store_codes};
@@ -33,11 +33,11 @@ pub(crate) fn add_credential_effects<V: View>(
 ) -> OpResult<(), V> {
     let changes = draft.credential_changes();
     if changes.iter().all(|change| change.before == change.after)
-        && !effect.kind.is_some_and(ChangeKind::has_two_accounts)
+        && !effect.kind.is_some_and(ChangeKind::involves_two_accounts)
     {
         return Ok(());
     }
-    passkeys::update_claims(draft, effect, &changes)?;
+    passkeys::update_passkey_claims(draft, effect, &changes)?;
     if effect.after.state() == AccountState::Deleted {
         return Ok(());
     }
@@ -45,8 +45,8 @@ pub(crate) fn add_credential_effects<V: View>(
     // credentials to it.
     let is_undo = effect.kind == Some(ChangeKind::MergeUndone);
     for change in &changes {
-        let had: Vec<_> = secrets(&change.before).collect();
-        if !is_undo && secrets(&change.after).any(|secret| !had.contains(&secret)) {
+        let had: Vec<_> = credential_secrets(&change.before).collect();
+        if !is_undo && credential_secrets(&change.after).any(|secret| !had.contains(&secret)) {
             draft.add_required_right(RequiredRight::LetIn);
         }
         sessions::end_sessions_on_credential_change(draft, change);
@@ -54,7 +54,7 @@ pub(crate) fn add_credential_effects<V: View>(
         let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
         if !is_new && old != find_password(&change.after) && !change.after.iter().any(is_rehash) {
-            codes::invalidate_on_password_change(
+            codes::invalidate_codes_on_password_change(
                 draft,
                 &change.account,
                 old.is_none().then_some(&effect.after),
@@ -83,9 +83,9 @@ pub(crate) fn add_account_effects<V: View>(
     let Some(before) = before else {
         return Ok(());
     };
-    draft.protective_bytes += protective_bytes(after).cast_signed() - protective_bytes(before).cast_signed();
+    draft.protective_bytes += restriction_and_verification_bytes(after).cast_signed() - restriction_and_verification_bytes(before).cast_signed();
     items::update_items_on_account_change(draft, before, after)?;
-    codes::invalidate_on_account_change(draft, before, after)?;
+    codes::invalidate_codes_on_account_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {
         reset_login_failures(draft, &after.id)?;

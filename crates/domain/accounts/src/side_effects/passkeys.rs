@@ -12,7 +12,7 @@ use crate::draft::{AccountEffect, CredentialChange, OpResult, OperationError, Pl
 use crate::secrets::passkey_claims;
 use crate::{ChangeKind, Claim, ClaimState, Row, RowKey, View};
 
-pub(super) fn update_claims<V: View>(
+pub(super) fn update_passkey_claims<V: View>(
     draft: &mut PlanDraft<'_, V>,
     effect: &AccountEffect,
     changes: &[CredentialChange],

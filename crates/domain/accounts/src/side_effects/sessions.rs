@@ -7,7 +7,7 @@ use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKi
 
 use crate::draft::{CredentialChange, PlanDraft};
 use crate::operation::LOCKED_OUT;
-use crate::secrets::secrets;
+use crate::secrets::credential_secrets;
 use crate::{ChangeKind, Operation, View};
 
 /// Ends the account's sessions if a secret that may have been used to log in was removed, or if the
@@ -24,9 +24,9 @@ pub(super) fn end_sessions_on_credential_change<V: View>(
         }),
         _ => {
             let is_rehashed = change.after.iter().any(|new| new.is_rehash_of(old));
-            let is_kept = |secret| secrets(&change.after).any(|new| new == secret);
+            let is_kept = |secret| credential_secrets(&change.after).any(|new| new == secret);
             (is_rehashed && !planted!("rehash-ends-sessions"))
-                || secrets(std::slice::from_ref(old)).all(is_kept)
+                || credential_secrets(std::slice::from_ref(old)).all(is_kept)
         }
     };
     let is_asked = matches!(

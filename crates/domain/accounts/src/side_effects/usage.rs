@@ -28,7 +28,7 @@ pub(super) fn propagate_replay_counters<V: View>(
     };
     let comes_or_goes =
         |change: &CredentialChange| fingerprints(&change.before) != fingerprints(&change.after);
-    let is_of_two = effect.kind.is_some_and(ChangeKind::has_two_accounts);
+    let is_of_two = effect.kind.is_some_and(ChangeKind::involves_two_accounts);
     // Logins and new accounts need not read the replaced and revoked (retired) secrets: a login
     // replaces no secret, and a new account has no earlier ones.
     let remembers = draft.has_feature(Feature::UsedSecrets)

@@ -240,7 +240,7 @@ impl ScriptRunner {
                 account.id, account.revision, account.display_name
             )
         };
-        self.view.held().map(line).collect()
+        self.view.held_revisions().map(line).collect()
     }
 
     fn describe_claim(&self, claim: &Claim) -> String {

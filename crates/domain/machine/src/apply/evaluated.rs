@@ -21,14 +21,14 @@ const FAKE_LOG_INDEX_BASE: u64 = 1 << 62;
 type RowWrites = BTreeMap<(Family, Bytes), Option<Bytes>>;
 
 /// An overlay that buffers writes without changing the underlying tables.
-struct Overlay<'t, T> {
+struct TablesOverlay<'t, T> {
     tables: &'t T,
     rows: RowWrites,
 }
 
-impl<'t, T> Overlay<'t, T> {
+impl<'t, T> TablesOverlay<'t, T> {
     fn on(tables: &'t T) -> Self {
-        Overlay {
+        TablesOverlay {
             tables,
             rows: RowWrites::new(),
         }
@@ -45,7 +45,7 @@ impl<'t, T> Overlay<'t, T> {
     }
 }
 
-impl<T: Tables> Tables for Overlay<'_, T> {
+impl<T: Tables> Tables for TablesOverlay<'_, T> {
     type Error = T::Error;
 
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, T::Error> {
@@ -79,7 +79,7 @@ pub(crate) fn assert_rows_match_changes<T: Tables>(
     state: &State,
     tables: &T,
 ) -> Result<(), ApplyError<T::Error>> {
-    let mut one_by_one = Overlay::on(tables);
+    let mut one_by_one = TablesOverlay::on(tables);
     // Each change gets an increasing fake log index, so that the change events keep their order.
     for (number, change) in (1..).zip(&sequenced.evaluated) {
         let reply = apply_mutation(
@@ -95,7 +95,7 @@ pub(crate) fn assert_rows_match_changes<T: Tables>(
             change.mutation.guards
         );
     }
-    let mut at_once = Overlay::on(tables);
+    let mut at_once = TablesOverlay::on(tables);
     sequenced.write_rows(state.shard, &mut at_once, FAKE_LOG_INDEX_BASE)?;
     assert!(
         one_by_one.into_parts() == at_once.into_parts(),

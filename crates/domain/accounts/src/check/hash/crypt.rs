@@ -56,7 +56,7 @@ pub(super) fn format_violation(text: &str) -> Option<&'static str> {
             NOT_A_HASH_MESSAGE,
         ),
         _ => {
-            let named = fields.iter().take_while(|field| is_setting(field)).count();
+            let named = fields.iter().take_while(|field| is_name_value_setting(field)).count();
             let others = fields.len() - named;
             let has_settings = ["argon2", "scrypt", "pbkdf2"]
                 .iter()
@@ -130,7 +130,7 @@ fn is_scheme(text: &str) -> bool {
 
 /// Whether a field has named settings, such as `v=19` or `m=65536,t=3,p=4`. A salt can end with
 /// `=`, too.
-fn is_setting(field: &str) -> bool {
+fn is_name_value_setting(field: &str) -> bool {
     field
         .split_once('=')
         .is_some_and(|(name, value)| !name.is_empty() && !value.is_empty() && !value.starts_with('='))

@@ -4,9 +4,9 @@
 //! spelling that people type today, and other accounts must not take them. So lookups and new
 //! claims also check the forms that the old rules gave to the same identifier
 //! ([`legacy_form_as_typed`], [`other_legacy_forms`]). The old rules misread some phone numbers as
-//! numbers of other people, so an old canonical value counts only if [`current_form`] confirms it.
-//! In a realm that never had such identifiers ([`Realm::oldest_normalizer`]), only today's forms
-//! are checked.
+//! numbers of other people, so an old canonical value counts only if [`current_canonical_form`]
+//! confirms it. In a realm that never had such identifiers ([`Realm::oldest_normalizer`]), only
+//! today's forms are checked.
 //!
 //! This module and its two libraries can be removed once no account has an identifier with
 //! `normalizer_version` 1. An export shows that field for each identifier.
@@ -25,7 +25,7 @@ use super::{email, text};
 const VERSION: u32 = 1;
 
 /// The canonical form of a stored identifier under the current normalisation rules.
-pub(super) fn current_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
+pub(super) fn current_canonical_form(stored: &Identifier, config: &RealmConfig) -> CanonicalIdentifier {
     let old = &stored.canonical;
     let region = &config.default_phone_region;
     let text = match old.kind {
@@ -48,9 +48,9 @@ pub(super) fn canonicalize(
 ) -> Option<CanonicalIdentifier> {
     let value = value.trim();
     let text = match kind {
-        IdentifierKind::Email => email_address(value, config.email_local_part_case_insensitive)?,
+        IdentifierKind::Email => canonicalize_email(value, config.email_local_part_case_insensitive)?,
         IdentifierKind::Phone => phone::canonicalize(value, &config.default_phone_region)?,
-        IdentifierKind::Username => username(value)?,
+        IdentifierKind::Username => canonicalize_username(value)?,
         IdentifierKind::External => return None,
     };
     Some(CanonicalIdentifier {
@@ -62,7 +62,7 @@ pub(super) fn canonicalize(
 }
 
 /// Whether the realm may contain identifiers that were normalised by version 1 of the rules.
-fn may_have_old_forms(realm: &Realm) -> bool {
+fn may_have_legacy_forms(realm: &Realm) -> bool {
     realm.oldest_normalizer <= VERSION
 }
 
@@ -80,7 +80,7 @@ pub(crate) fn legacy_form_as_typed(
         IdentifierKind::Phone => value.starts_with('+') || config.default_phone_region.is_empty(),
         IdentifierKind::External => true,
     };
-    match alike || !may_have_old_forms(realm) {
+    match alike || !may_have_legacy_forms(realm) {
         true => None,
         false => canonicalize(today.kind, value, config).filter(|form| form.text != today.text),
     }
@@ -89,7 +89,7 @@ pub(crate) fn legacy_form_as_typed(
 /// The canonical forms that version 1 gave to other common spellings of an identifier. Only those
 /// that differ from the current form are returned, and only if the realm may have stored them.
 pub(crate) fn other_legacy_forms(today: &CanonicalIdentifier, realm: &Realm) -> Vec<CanonicalIdentifier> {
-    if !may_have_old_forms(realm) {
+    if !may_have_legacy_forms(realm) {
         return Vec::new();
     }
     let region = &realm.config.default_phone_region;
@@ -230,7 +230,7 @@ fn localize_digits(text: &str, zero: char) -> String {
     text.chars().map(digit).collect()
 }
 
-fn email_address(value: &str, case_insensitive: bool) -> Option<String> {
+fn canonicalize_email(value: &str, case_insensitive: bool) -> Option<String> {
     const LOCAL_PART_BYTES_MAX: usize = 64;
     const ADDRESS_BYTES_MAX: usize = 254;
     let (local, domain) = value.rsplit_once('@')?;
@@ -247,11 +247,11 @@ fn email_address(value: &str, case_insensitive: bool) -> Option<String> {
     let is_atom = (1..=LOCAL_PART_BYTES_MAX).contains(&local.len())
         && !(local.starts_with('.') || local.ends_with('.') || local.contains(".."))
         && local.chars().all(allowed);
-    let address = format!("{local}@{}", email::domain_name(domain).ok()?);
+    let address = format!("{local}@{}", email::domain_to_ascii(domain).ok()?);
     (is_atom && address.len() <= ADDRESS_BYTES_MAX).then_some(address)
 }
 
-fn username(value: &str) -> Option<String> {
+fn canonicalize_username(value: &str) -> Option<String> {
     const CHARS_MAX: usize = 64;
     let enforce = |value: String| Some(UsernameCaseMapped::enforce(value).ok()?.into_owned());
     // The PRECIS profile is not idempotent (RFC 8264, 7), so it is applied twice. A name that is

@@ -38,8 +38,8 @@ fn strip_separators(value: &str) -> Option<String> {
 
 /// The ASCII digit for a decimal digit, for scripts with their own digits on keyboards.
 fn ascii_digit(c: char) -> Option<char> {
-    const ZEROS: [u32; 6] = [0x30, 0x660, 0x6f0, 0x966, 0x9e6, 0xff10];
-    ZEROS
+    const ZERO_DIGIT_CODE_POINTS: [u32; 6] = [0x30, 0x660, 0x6f0, 0x966, 0x9e6, 0xff10];
+    ZERO_DIGIT_CODE_POINTS
         .iter()
         .find_map(|zero| (c as u32).checked_sub(*zero).filter(|value| *value < 10))
         .and_then(|value| char::from_digit(value, 10))

@@ -9,7 +9,7 @@ use holdfast_types::{Credential, CredentialKind, Decision, Identifier, Millis, R
 use crate::secrets::has_same_secrets;
 
 /// A subfield's name, and a predicate for whether two entries differ in it.
-type Subfield<T> = (&'static str, fn(&T, &T) -> bool);
+type SubfieldComparison<T> = (&'static str, fn(&T, &T) -> bool);
 
 /// The names of the subfields (`parts`) that differ between stored entries and the source
 /// database's. `is_same` matches a stored entry to a source entry. Unmatched entries are reported
@@ -19,7 +19,7 @@ fn diff_lists<T>(
     [stored, source]: [&[T]; 2],
     is_same: fn(&T, &T) -> bool,
     (lost, kept): (fn(&T) -> &'static str, &'static str),
-    parts: &[Subfield<T>],
+    parts: &[SubfieldComparison<T>],
 ) -> Vec<&'static str> {
     let (mut names, mut others) = (Vec::new(), Vec::from_iter(source));
     for one in stored {
@@ -43,7 +43,7 @@ pub(super) fn diff_credentials(stored: &[Credential], source: &[Credential]) -> 
         CredentialKind::Totp => "credentials.totp",
         CredentialKind::RecoveryCodes => "credentials.recovery_codes",
     };
-    let parts: [Subfield<Credential>; 3] = [
+    let parts: [SubfieldComparison<Credential>; 3] = [
         ("credentials", |a, b| a.value != b.value),
         ("credentials.display_name", |a, b| {
             a.display_name != b.display_name
@@ -69,7 +69,7 @@ pub(super) fn diff_consents(stored: &[Decision], source: &[Decision]) -> Vec<&'s
             .map(|(_, one)| one.clone())
             .collect()
     };
-    let parts: [Subfield<Decision>; 4] = [
+    let parts: [SubfieldComparison<Decision>; 4] = [
         ("consents.origin", |a, b| a.origin != b.origin),
         ("consents.source", |a, b| a.source != b.source),
         ("consents.text_version", |a, b| a.text_version != b.text_version),
@@ -99,7 +99,7 @@ pub(super) fn diff_identifiers(stored: &[Identifier], source: &[Identifier]) -> 
         true => "identifiers",
         false => "identifiers.secondary",
     };
-    let parts: [Subfield<Identifier>; 5] = [
+    let parts: [SubfieldComparison<Identifier>; 5] = [
         ("identifiers", |a, b| {
             (a.primary, a.verification.is_some()) != (b.primary, b.verification.is_some())
         }),
@@ -132,7 +132,7 @@ pub(super) fn diff_restrictions(stored: &[Restriction], source: &[Restriction]) 
     if stored.is_empty() || !stored.iter().all(is_kept) {
         return vec!["restrictions"];
     }
-    let parts: [Subfield<Restriction>; 2] = [
+    let parts: [SubfieldComparison<Restriction>; 2] = [
         ("restrictions.case_reference", |a, b| {
             a.case_reference != b.case_reference
         }),

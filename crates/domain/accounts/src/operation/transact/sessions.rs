@@ -6,7 +6,7 @@ use holdfast_types::{
     Refusal, Rejection, Session, SessionId, SessionRules, SessionStamp,
 };
 
-use super::steps::{self, StepResults};
+use super::steps::{self, TransactionProgress};
 use crate::draft::{OpResult, PlanDraft};
 use crate::{Expiry, ItemAction, ItemKey, ItemStep, RequiredRight, SessionAction, StepPath, View};
 
@@ -21,7 +21,7 @@ pub(super) struct RemovedSessions(Vec<((AccountId, String), Option<Session>)>);
 pub(super) fn authorize_session_write<V: View>(
     draft: &mut PlanDraft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
-    progress: &mut StepResults,
+    progress: &mut TransactionProgress,
 ) -> OpResult<Option<Session>, V> {
     let realm = draft.ctx.realm;
     if !realm.config.is_session_collection(&key.place.collection) {
@@ -33,11 +33,11 @@ pub(super) fn authorize_session_write<V: View>(
     let (stamp, expiry) = match &step.action {
         ItemAction::Keep | ItemAction::Clear | ItemAction::Session(_) => return Ok(None),
         ItemAction::Delete | ItemAction::Take => {
-            removed.extend(draft.item(key)?.map(|item| (group(), item.session)));
+            removed.extend(draft.live_item(key)?.map(|item| (group(), item.session)));
             return Ok(None);
         }
         ItemAction::Update { expiry, .. } if *expiry != Expiry::Never => {
-            let session = draft.item(key)?.and_then(|item| item.session);
+            let session = draft.live_item(key)?.and_then(|item| item.session);
             let is_kept = *expiry == Expiry::Default;
             return Ok(session.map(|one| if is_kept { one } else { with_expiry(one, *expiry) }));
         }
@@ -52,7 +52,7 @@ pub(super) fn authorize_session_write<V: View>(
     if expiry == Expiry::Never {
         return refuse(ItemObstacle::LifetimeMissing);
     }
-    let old = draft.item(key)?;
+    let old = draft.live_item(key)?;
     // Creating a session needs the right `LetIn`, because the caller chooses the key and so knows
     // the token. Overwriting a session needs it too, if the request has a session stamp and the
     // collection has session rules. Such a write resets the start time, which bypasses the absolute
@@ -134,11 +134,11 @@ fn collection_rules<'a, V: View>(draft: &PlanDraft<'a, V>, place: &ItemPlace) ->
 }
 
 /// Runs a step that applies only to sessions.
-pub(super) fn run_action<V: View>(
+pub(super) fn run_session_action<V: View>(
     draft: &mut PlanDraft<'_, V>,
     (index, key): (u32, &ItemKey),
     action: &SessionAction,
-    progress: &mut StepResults,
+    progress: &mut TransactionProgress,
 ) -> OpResult<(), V> {
     let refused = |obstacle| Refusal::Item { index, obstacle };
     let new = match action {
@@ -154,7 +154,7 @@ pub(super) fn run_action<V: View>(
             return Ok(());
         }
         SessionAction::Slide(time) => {
-            let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            let old = draft.live_item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             let time = if planted!("late-slide-counts-from-now") {
                 draft.ctx.now
             } else {
@@ -169,7 +169,7 @@ pub(super) fn run_action<V: View>(
         }
         SessionAction::Rotate { key: new_key, value } => {
             let to = ItemKey::new(&key.account, &ItemPlace::new(&key.place.collection, new_key));
-            let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            let old = draft.live_item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             if draft.item_unless_surely_expired(&to)?.is_some()
                 || draft.unique_key_owner(&to.place)?.is_some()
             {
@@ -239,7 +239,7 @@ fn end_session<V: View>(
     let Some(id) = id else { return Ok(false) };
     if let Some(key) = place.map(|place| ItemKey::new(account, &place))
         && draft
-            .item_row(&key)?
+            .item_row_even_if_expired(&key)?
             .and_then(|item| item.session)
             .is_some_and(|session| session.id == id)
     {

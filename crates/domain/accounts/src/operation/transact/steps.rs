@@ -14,7 +14,7 @@ use crate::{
 
 /// What a transaction's steps have done so far.
 #[derive(Default)]
-pub(super) struct StepResults {
+pub(super) struct TransactionProgress {
     pub(super) done: ItemStepResults,
     /// The stored bytes that the transaction writes again although the request does not contain
     /// them, such as a value whose expiry changes.
@@ -51,7 +51,7 @@ pub(super) fn run_step<V: View>(
     draft: &mut PlanDraft<'_, V>,
     (index, step, key): (u32, &ItemStep, &ItemKey),
     session: Option<Session>,
-    progress: &mut StepResults,
+    progress: &mut TransactionProgress,
 ) -> OpResult<(), V> {
     let (refused, done) = (|obstacle| Refusal::Item { index, obstacle }, &mut progress.done);
     if may_claim_unique_key(draft, step)
@@ -74,7 +74,7 @@ pub(super) fn run_step<V: View>(
             put_item(draft, key, value.clone(), (end, session), *restored)?;
         }
         ItemAction::Update { value, expiry } => {
-            let old = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            let old = draft.live_item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             let end = match expiry {
                 Expiry::Default => ItemExpiry::after_value_update(draft, &key.place, &old),
                 _ => ItemExpiry::of(draft, &key.place, *expiry),
@@ -92,7 +92,7 @@ pub(super) fn run_step<V: View>(
             bounds,
             expiry,
         } => {
-            let old = draft.item(key)?;
+            let old = draft.live_item(key)?;
             done.number = add_to_counter(old.as_ref(), *delta, bounds.as_ref()).map_err(refused)?;
             if step.path != StepPath::Alone {
                 done.counters.push(done.number);
@@ -110,12 +110,12 @@ pub(super) fn run_step<V: View>(
         }
         ItemAction::Delete => delete_item(draft, key)?,
         ItemAction::Take => {
-            let item = draft.item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+            let item = draft.live_item(key)?.ok_or(refused(ItemObstacle::Absent))?;
             (done.expire_time, done.number) = (item.expire_time, item.revision.cast_signed());
             progress.rewritten_bytes += item.value.as_bytes().len() as u64;
             take_item(draft, key, item, step.path)?;
         }
-        ItemAction::Session(action) => sessions::run_action(draft, (index, key), action, progress)?,
+        ItemAction::Session(action) => sessions::run_session_action(draft, (index, key), action, progress)?,
         ItemAction::Clear => clear_collection(draft, key)?,
     }
     progress.done.expire_time =
@@ -177,7 +177,7 @@ fn set_expiry<V: View>(
     end: ItemExpiry,
 ) -> OpResult<(), V> {
     (item.update_time, item.expire_time, item.counted_from) = (draft.ctx.now, end.time, end.counted_from);
-    draft.replace_item(key, Some(item))?;
+    draft.replace_item_without_hold_copy(key, Some(item))?;
     draft.add_item_event(key, false);
     Ok(())
 }
@@ -238,7 +238,7 @@ fn put_item<V: View>(
         update_time: restored.unwrap_or(draft.ctx.now),
         expire_time: end.time,
         counted_from: end.counted_from,
-        origin: draft.item(key)?.and_then(|old| old.origin),
+        origin: draft.live_item(key)?.and_then(|old| old.origin),
         payer: caller_charged_for_quota(draft),
         is_claimed: has_unique_keys(draft, &key.place),
         session,
@@ -276,7 +276,7 @@ fn take_item<V: View>(
         origin: None,
         ..item.clone()
     };
-    let place = ItemPlace::for_taken_copy(draft.inventory(&key.account).revision, path.write());
+    let place = ItemPlace::for_taken_copy(draft.inventory(&key.account).revision, path.index_in_writes());
     draft.add_internal_item(&key.account, &place, copy);
     draft.taken.push((key.clone(), item));
     Ok(())
@@ -284,7 +284,7 @@ fn take_item<V: View>(
 
 /// Refuses a new item in a full collection. A collection that is over its limit, after a merge or
 /// because the limit was lowered, may still change and shrink. Its exported items can be restored.
-pub(super) fn check_limits<V: View>(
+pub(super) fn check_collection_item_limit<V: View>(
     draft: &mut PlanDraft<'_, V>,
     step: &ItemStep,
     key: &ItemKey,
