@@ -136,7 +136,7 @@ fn drain_queue<T>(queue: &mut tokio_sync::mpsc::UnboundedReceiver<T>) -> impl It
 }
 
 /// Waits until the node is stopping or has been dropped.
-pub(crate) async fn stopped(mut stopping: tokio_sync::watch::Receiver<bool>) {
+pub(crate) async fn wait_until_stopping(mut stopping: tokio_sync::watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 

@@ -72,7 +72,7 @@ impl LogPosition {
 }
 
 /// A membership id as text: "term-index", or empty before the first.
-pub(crate) fn format_id(id: Option<&LogId>) -> String {
+pub(crate) fn format_membership_id(id: Option<&LogId>) -> String {
     id.map_or_else(String::new, |id| LogPosition::of(id).to_string())
 }
 

@@ -14,9 +14,9 @@ use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
 use crate::type_config::TypeConfig;
 
-struct Builder<F>(F);
+struct TestStoreBuilder<F>(F);
 
-impl<F, Fut, G> StoreBuilder<TypeConfig, LogStore, StateMachine, G> for Builder<F>
+impl<F, Fut, G> StoreBuilder<TypeConfig, LogStore, StateMachine, G> for TestStoreBuilder<F>
 where
     F: Fn() -> Fut + Send + Sync,
     Fut: Future<Output = (G, Arc<dyn Engine>)> + Send,
@@ -51,7 +51,7 @@ where
     Fut: Future<Output = (G, Arc<dyn Engine>)> + Send,
     G: Send + Sync,
 {
-    Suite::test_all(Builder(engines))
+    Suite::test_all(TestStoreBuilder(engines))
         .await
         .expect("the suite reports nothing but failures");
 }

@@ -31,7 +31,7 @@ pub(crate) fn current_trace_parent() -> String {
 }
 
 /// The trace id in a trace parent; empty if there is none.
-pub(crate) fn id(trace_parent: &str) -> &str {
+pub(crate) fn trace_id_of(trace_parent: &str) -> &str {
     trace_parent.split('-').nth(1).unwrap_or_default()
 }
 

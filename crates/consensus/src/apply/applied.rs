@@ -22,13 +22,13 @@ use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::apply::suspicion::StateDisputes;
 use crate::disk::codec::{self};
 use crate::disk::keys;
-use crate::log::change_count::{ChangeCount, RetentionChangeCount};
+use crate::log::change_count::{ChangeCountsByIndex, RetentionChangeCount};
 use crate::metric_definitions::RAFT_APPLIED_INDEX;
 use crate::snapshot::incoming::IncomingSnapshot;
 use crate::type_config::{LogId, StoredMembership};
 
 /// The state machine's applied state, shared with everything that reads it.
-pub(crate) struct Applied {
+pub(crate) struct AppliedState {
     pub(super) engine: Arc<dyn Engine>,
     shard: ShardId,
     /// The last applied index, plus one; 0 before the first.
@@ -42,7 +42,7 @@ pub(crate) struct Applied {
     /// too, because states can be compared only at the same log index, and a member may lack the
     /// entries to reach that index.
     rehearsed: Mutex<Vec<StateDigest>>,
-    events: Mutex<ChangeCount>,
+    events: Mutex<ChangeCountsByIndex>,
     log_count: Mutex<RetentionChangeCount>,
     /// The last log entry whose writes are flushed to table files.
     flushed: Mutex<Option<LogId>>,
@@ -73,7 +73,7 @@ struct SharedView {
     generation: u64,
 }
 
-impl Applied {
+impl AppliedState {
     /// Creates the applied state from what is stored at startup.
     pub(super) fn open(
         engine: Arc<dyn Engine>,
@@ -82,7 +82,7 @@ impl Applied {
         hot_rows_bytes: usize,
     ) -> io::Result<Self> {
         let last = stored.last.map(|last| last.index);
-        let applied = Applied {
+        let applied = AppliedState {
             suspicion: StateDisputes::open(engine.clone(), shard)?,
             incoming: IncomingSnapshot::new(engine.clone()),
             engine,
@@ -99,7 +99,7 @@ impl Applied {
             flushed: Mutex::new(stored.last),
             doubts: StateConfirmation::starting_at(last),
         };
-        applied.publish(&stored.state, stored.last);
+        applied.publish_state(&stored.state, stored.last);
         if let Some(last) = last
             && stored.state.has(Feature::Sequencer)
             && !planted!("state-used-without-confirmation")
@@ -118,8 +118,8 @@ impl Applied {
     /// The view includes all entries up to this index, and none after it.
     ///
     /// The index is read from the view itself. An index that is read separately
-    /// ([`Applied::next_index`]) may be older, because a batch becomes visible a moment before its
-    /// index is published.
+    /// ([`AppliedState::next_index`]) may be older, because a batch becomes visible a moment before
+    /// its index is published.
     pub(crate) fn view_at(&self) -> Result<(Arc<dyn View>, u64), EngineError> {
         let IndexedView { view, index } = self.indexed_view();
         if let Some(index) = index.get() {
@@ -135,12 +135,12 @@ impl Applied {
     }
 
     fn indexed_view(&self) -> IndexedView {
-        if let Some(picture) = &self.read_view().last {
+        if let Some(picture) = &self.read_lock_view().last {
             return picture.clone();
         }
         // Open the view under the lock. Then the view includes the write that invalidated the
         // previous view, and no snapshot install can begin in between.
-        let mut shared = self.lock_view();
+        let mut shared = self.write_lock_view();
         let generation = shared.generation;
         let picture = shared.last.get_or_insert_with(|| self.open_view(generation));
         picture.clone()
@@ -188,15 +188,15 @@ impl Applied {
     }
 
     /// Updates [`HotRows`] with the rows that `batch` changes. Call it before the batch is written.
-    pub(super) fn before_write(&self, batch: &Batch) {
-        let generation = self.read_view().generation + 1;
+    pub(super) fn update_row_cache(&self, batch: &Batch) {
+        let generation = self.read_lock_view().generation + 1;
         self.hot.before_write(batch, generation);
         self.log_count.lock().add_rows(batch.ops.len() as u64);
     }
 
     /// Makes the last write visible to new readers.
     pub(super) fn expire_shared_view(&self) {
-        let mut shared = self.lock_view();
+        let mut shared = self.write_lock_view();
         shared.generation += 1;
         if !shared.frozen {
             shared.last = None;
@@ -205,18 +205,18 @@ impl Applied {
 
     /// Closes the shared view once its readers are done. On an idle node, the view would otherwise
     /// stay open forever and block erasure compaction.
-    pub(crate) fn release_view(&self) {
-        let mut shared = self.lock_view();
+    pub(crate) fn close_shared_view(&self) {
+        let mut shared = self.write_lock_view();
         if !shared.frozen {
             shared.last = None;
         }
     }
 
-    fn read_view(&self) -> parking_lot::RwLockReadGuard<'_, SharedView> {
+    fn read_lock_view(&self) -> parking_lot::RwLockReadGuard<'_, SharedView> {
         self.view.read()
     }
 
-    fn lock_view(&self) -> parking_lot::RwLockWriteGuard<'_, SharedView> {
+    fn write_lock_view(&self) -> parking_lot::RwLockWriteGuard<'_, SharedView> {
         self.view.write()
     }
 
@@ -244,7 +244,7 @@ impl Applied {
 
     /// A sample of the state digests after recent entries, for other members to compare. It
     /// includes digests from a dry run of entries that are not applied yet.
-    pub(crate) fn digests(&self) -> Vec<StateDigest> {
+    pub(crate) fn digest_sample(&self) -> Vec<StateDigest> {
         let next_index = self.next_index();
         let mut rehearsed = self.rehearsed.lock();
         rehearsed.retain(|digest| digest.index >= next_index);
@@ -264,18 +264,18 @@ impl Applied {
 
     /// Locks the map from log indexes to change counts, which log retention uses. No entry is
     /// applied until the guard is dropped.
-    pub(crate) fn change_counts(&self) -> MappedMutexGuard<'_, ChangeCount> {
+    pub(crate) fn change_counts(&self) -> MappedMutexGuard<'_, ChangeCountsByIndex> {
         MutexGuard::map(self.log_count.lock(), |log| &mut log.count)
     }
 
     /// Like [`Self::change_counts`], but each entry counts as its number of change log events, and
     /// at least as one.
-    pub(crate) fn event_counts(&self) -> MutexGuard<'_, ChangeCount> {
+    pub(crate) fn event_counts(&self) -> MutexGuard<'_, ChangeCountsByIndex> {
         self.events.lock()
     }
 
     /// Waits until the entry at `index` is applied.
-    pub(crate) async fn wait(&self, index: u64) {
+    pub(crate) async fn wait_applied(&self, index: u64) {
         let mut next = self.next_index.subscribe();
         let _waiting = CatchUpWaitGuard::begin();
         while *next.borrow_and_update() <= index {
@@ -295,29 +295,29 @@ impl Applied {
 
     /// The state of a node that has applied nothing.
     #[cfg(test)]
-    pub(crate) fn empty() -> Arc<Applied> {
+    pub(crate) fn empty() -> Arc<AppliedState> {
         let engine: Arc<dyn Engine> = Arc::new(
             holdfast_storage_testing::faulty::FaultyDisk::new(1)
                 .open()
                 .unwrap(),
         );
         let stored = StoredState::load(&*engine.view(), ShardId(0)).unwrap();
-        Arc::new(Applied::open(engine, ShardId(0), &stored, 1 << 20).unwrap())
+        Arc::new(AppliedState::open(engine, ShardId(0), &stored, 1 << 20).unwrap())
     }
 
     /// Pretends that everything up to `index` is applied.
     #[cfg(test)]
     pub(crate) fn advance_to(&self, index: u64) {
-        self.publish(&self.state(), Some(crate::type_config::log_id(1, index)));
+        self.publish_state(&self.state(), Some(crate::type_config::log_id(1, index)));
     }
 
-    pub(super) fn freeze(&self) {
-        let mut shared = self.lock_view();
+    pub(super) fn freeze_view(&self) {
+        let mut shared = self.write_lock_view();
         shared.last = Some(self.open_view(shared.generation));
         shared.frozen = true;
     }
 
-    pub(super) fn publish(&self, state: &State, last: Option<LogId>) {
+    pub(super) fn publish_state(&self, state: &State, last: Option<LogId>) {
         if let Some(last) = last {
             let mut digests = self.digests.lock();
             // After a start or a snapshot install, no digest is recorded for this entry yet.
@@ -330,15 +330,15 @@ impl Applied {
         }
         let mut shared = self.state.write();
         *shared = state.clone();
-        // The state is still locked, so [`Applied::state_and_next_index`] returns a state and an
-        // index that match.
+        // The state is still locked, so [`AppliedState::state_and_next_index`] returns a state and
+        // an index that match.
         self.next_index.send_replace(last.map_or(0, |id| id.index + 1));
         drop(shared);
         handle!(gauge RAFT_APPLIED_INDEX).set(last.map_or(0, |id| id.index) as f64);
     }
 
-    pub(super) fn unfreeze(&self) {
-        let mut shared = self.lock_view();
+    pub(super) fn unfreeze_view(&self) {
+        let mut shared = self.write_lock_view();
         let generation = shared.generation + 1;
         self.hot.evict_families(&Family::ALL, generation);
         *shared = SharedView {
@@ -381,7 +381,7 @@ impl StoredState {
             .map(|bytes| codec::decode::<LogId>(&bytes))
             .transpose()
             .map_err(io::Error::other)?;
-        let membership = read(&keys::membership(shard))?
+        let membership = read(&keys::membership_key(shard))?
             .map(|bytes| codec::decode::<StoredMembership>(&bytes))
             .transpose()
             .map_err(io::Error::other)?

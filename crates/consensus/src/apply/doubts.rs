@@ -46,7 +46,7 @@ impl StateConfirmation {
     /// from [`Self::is_current_state_confirmed`] only at feature level 1, where members on release
     /// 0.1.0 cannot confirm a state. At that level, a restarted node serves reads without
     /// confirmation, but log archiving must still wait for it.
-    pub(crate) fn is_start_confirmed(&self) -> bool {
+    pub(crate) fn is_startup_state_confirmed(&self) -> bool {
         self.marks.borrow().confirmed >= self.start
     }
 
@@ -108,11 +108,11 @@ mod tests {
 
     #[test]
     fn a_start_without_a_doubt_is_still_unconfirmed() {
-        assert!(StateConfirmation::starting_at(None).is_start_confirmed());
+        assert!(StateConfirmation::starting_at(None).is_startup_state_confirmed());
         let doubts = StateConfirmation::starting_at(Some(7));
         doubts.confirm(6);
-        assert!(doubts.is_current_state_confirmed() && !doubts.is_start_confirmed());
+        assert!(doubts.is_current_state_confirmed() && !doubts.is_startup_state_confirmed());
         doubts.confirm(7);
-        assert!(doubts.is_start_confirmed());
+        assert!(doubts.is_startup_state_confirmed());
     }
 }

@@ -43,7 +43,7 @@ const ROW_OVERHEAD_BYTES: u64 = 192;
 const CACHE_ON_WRITE_BYTES_MAX: usize = 2 << 10;
 /// The fraction of the cache for rows that were read more than once. The rest is for new rows,
 /// which must stay cached until their session is next checked.
-const HOT_FRACTION: f64 = 0.7;
+const REREAD_ROWS_CACHE_FRACTION: f64 = 0.7;
 
 /// Whether rows of this family are cached: the four families that a login reads, and `Meta`, which
 /// every call reads.
@@ -66,7 +66,7 @@ struct Key<K>(Family, K);
 
 impl<K: AsRef<[u8]>> Hash for Key<K> {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(hash(self.0, self.1.as_ref()));
+        state.write_u64(hash_row_key(self.0, self.1.as_ref()));
     }
 }
 
@@ -76,7 +76,7 @@ impl Equivalent<Key<Box<[u8]>>> for Key<&[u8]> {
     }
 }
 
-fn hash(family: Family, key: &[u8]) -> u64 {
+fn hash_row_key(family: Family, key: &[u8]) -> u64 {
     xxh3_64_with_seed(key, family as u64)
 }
 
@@ -147,7 +147,7 @@ impl HotRows {
         let options = OptionsBuilder::new()
             .estimated_items_capacity(expected)
             .weight_capacity(bytes)
-            .hot_allocation(HOT_FRACTION)
+            .hot_allocation(REREAD_ROWS_CACHE_FRACTION)
             .build();
         let options = options.expect("the size of the cache is set");
         HotRows {
@@ -162,7 +162,7 @@ impl HotRows {
     /// changed.
     fn generation_slot(&self, family: Family, key: &[u8]) -> u32 {
         // This maps the hash to the table's length without a division.
-        ((u128::from(hash(family, key)) * self.marks.len() as u128) >> u64::BITS) as u32
+        ((u128::from(hash_row_key(family, key)) * self.marks.len() as u128) >> u64::BITS) as u32
     }
 
     /// The counter that records the write generation (batch number) in which a key last changed,
@@ -178,13 +178,13 @@ impl HotRows {
     }
 
     /// An upper bound on the write generation (batch number) in which the row last changed.
-    fn last_written(&self, family: Family, key: &[u8]) -> u64 {
-        self.last_written_in_slot(family, self.generation_slot(family, key))
+    fn last_write_generation(&self, family: Family, key: &[u8]) -> u64 {
+        self.slot_write_generation(family, self.generation_slot(family, key))
     }
 
     /// An upper bound on the generation in which any row whose key hashes to the slot `mark` was
     /// last written.
-    fn last_written_in_slot(&self, family: Family, mark: u32) -> u64 {
+    fn slot_write_generation(&self, family: Family, mark: u32) -> u64 {
         let mark = self.marks[mark as usize].load(Ordering::Acquire);
         mark.max(self.invalidation_generation(family).load(Ordering::Acquire))
     }
@@ -262,7 +262,7 @@ impl RowCacheView {
             return;
         }
         let _lock = self.hot.generation_and_lock(family, key).1.lock();
-        let generation = self.hot.last_written(family, key);
+        let generation = self.hot.last_write_generation(family, key);
         if generation <= self.generation {
             let hot = HotRow::new(generation, value.cloned());
             self.hot.rows.insert(Key(family, key.into()), hot);
@@ -311,7 +311,7 @@ impl View for RowCacheView {
         if planted!("early-row-is-stale") {
             return Some(0);
         }
-        Some(self.hot.last_written(family, key)).filter(|written| *written <= self.generation)
+        Some(self.hot.last_write_generation(family, key)).filter(|written| *written <= self.generation)
     }
 
     fn footprint(&self, rows: &mut dyn Iterator<Item = (Family, &[u8])>) -> Option<ReadFootprint> {
@@ -327,7 +327,7 @@ impl View for RowCacheView {
         // The rows may have been read through an older or a newer view than this one. So they are
         // unchanged only if nothing has written them since the older of the two views.
         let (both, mut marks) = (rows.generation.min(self.generation), rows.marks.iter());
-        marks.all(|(family, mark)| self.hot.last_written_in_slot(*family, *mark) <= both)
+        marks.all(|(family, mark)| self.hot.slot_write_generation(*family, *mark) <= both)
     }
 
     fn attached(&self, family: Family, key: &[u8]) -> Option<Bytes> {
@@ -521,7 +521,7 @@ mod tests {
             let (hot, mut others) = (HotRows::new(bytes), Batch::default());
             (0..10_000_u32).for_each(|key| others.delete(Family::Request, key.to_be_bytes().to_vec()));
             hot.before_write(&others, 1);
-            let is_marked = |key: &u32| hot.last_written(Family::Account, &key.to_be_bytes()) == 1;
+            let is_marked = |key: &u32| hot.last_write_generation(Family::Account, &key.to_be_bytes()) == 1;
             (0..10_000).filter(is_marked).count()
         };
         let [small, large] = [16 << 20, 256 << 20].map(seem_changed);

@@ -40,7 +40,7 @@ use holdfast_types::{Family, Millis, ShardId};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 
-use crate::apply::applied::{Applied, StoredState};
+use crate::apply::applied::{AppliedState, StoredState};
 use crate::apply::recent_digests::RecentDigests;
 use crate::disk::codec::{self, LegacyInstallMarker, SnapshotInstallMarker};
 use crate::disk::keys;
@@ -148,7 +148,7 @@ pub(crate) struct StateMachine {
     shard: ShardId,
     log: LogStore,
     fatal: FatalSink,
-    shared: Arc<Applied>,
+    shared: Arc<AppliedState>,
     stored: StoredState,
     /// The last log index at startup. This node may have proposed the entries up to that index
     /// itself, so applying them does not show that another member has the same state.
@@ -164,9 +164,9 @@ impl StateMachine {
         log: LogStore,
         hot_rows_bytes: usize,
         fatal: FatalSink,
-    ) -> io::Result<(Self, Arc<Applied>)> {
+    ) -> io::Result<(Self, Arc<AppliedState>)> {
         let stored = StoredState::load(&*engine.view(), shard)?;
-        let shared = Arc::new(Applied::open(engine.clone(), shard, &stored, hot_rows_bytes)?);
+        let shared = Arc::new(AppliedState::open(engine.clone(), shard, &stored, hot_rows_bytes)?);
         Ok((
             StateMachine {
                 tail: log.last_log_id().map(|id| id.index),
@@ -193,13 +193,13 @@ impl StateMachine {
 
     /// Executes entries without storing their rows, to learn the digest of the state after them.
     /// The state in memory is then ahead of the stored rows, so nothing can be applied afterwards.
-    pub(crate) fn digest_after(&mut self, entries: Vec<LogEntry>) -> io::Result<[u8; 16]> {
+    pub(crate) fn dry_run_digest(&mut self, entries: Vec<LogEntry>) -> io::Result<[u8; 16]> {
         let entries = entries.into_iter().map(|entry| (entry, None)).collect();
         self.execute_entries(entries, &mut Batch::default())?;
         Ok(self.stored.state.digest)
     }
 
-    fn meta(&self) -> SnapshotMeta {
+    fn snapshot_meta(&self) -> SnapshotMeta {
         SnapshotMeta {
             last_log_id: self.stored.last,
             last_membership: self.stored.membership.clone(),
@@ -247,7 +247,7 @@ impl StateMachine {
         if let Some(index) = executed.shared {
             self.shared.doubts.confirm(index);
         }
-        self.shared.before_write(&batch);
+        self.shared.update_row_cache(&batch);
         self.engine.write(batch).map_err(io::Error::other)?;
         if apart {
             let mut id = Batch::default();
@@ -256,7 +256,7 @@ impl StateMachine {
                 keys::last_applied_key(self.shard),
                 codec::encode(&applied),
             );
-            self.shared.before_write(&id);
+            self.shared.update_row_cache(&id);
             self.engine.write(id).map_err(io::Error::other)?;
         }
         self.shared.expire_shared_view();
@@ -267,7 +267,7 @@ impl StateMachine {
             digests.add(index, digest);
         }
         drop(digests);
-        self.shared.publish(&self.stored.state, Some(last));
+        self.shared.publish_state(&self.stored.state, Some(last));
         for (responder, reply) in executed.replies {
             responder.send(reply);
         }
@@ -352,8 +352,8 @@ impl StateMachine {
     ) -> io::Result<ApplyReply> {
         let index = log_id.index;
         match content {
-            // A new leader begins with a blank entry, and `quorum::probe` writes one to see which
-            // members store it.
+            // A new leader begins with a blank entry, and `quorum::probe_with_empty_entry` writes
+            // one to see which members store it.
             EntryContent::Blank => {
                 if planted!("request-record-forgotten-after-leader-change") {
                     tables.delete_range(Family::Request, bytes::Bytes::new(), keys::key_above_all());
@@ -380,7 +380,7 @@ impl StateMachine {
             EntryContent::Membership(membership) => {
                 self.stored.membership = StoredMembership::new(Some(log_id), membership);
                 let value = codec::encode(&self.stored.membership);
-                batch.put(Family::Meta, keys::membership(self.shard), value);
+                batch.put(Family::Meta, keys::membership_key(self.shard), value);
                 Ok(ApplyReply::Nothing)
             }
         }
@@ -388,7 +388,7 @@ impl StateMachine {
 
     /// Stages the rows of a snapshot, and returns the number of tables. Only openraft's test suite
     /// passes a snapshot without a network.
-    async fn stage_rows(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
+    async fn stage_snapshot_rows(&self, view: Box<dyn View>) -> Result<u64, EngineError> {
         let mut stager = Stager::resume(self.engine.clone(), "a view").await?;
         let mut walk = ChunkedRowScan::new(view, self.shard);
         while let Some((family, rows)) = walk.next_chunk()? {
@@ -453,7 +453,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             while let Some(item) = entries.next().await {
                 let (mut entry, responder) = item?;
                 if entry.is_stub {
-                    entry = self.log.resolve_stub(entry.log_id, &mut ahead)?;
+                    entry = self.log.read_full_entry(entry.log_id, &mut ahead)?;
                 }
                 bytes += entry.encoded.as_ref().map_or(0, bytes::Bytes::len);
                 waiting.push((entry, responder));
@@ -476,7 +476,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         SnapshotBuilder {
             engine: self.engine.clone(),
             view: Some(self.engine.view()),
-            meta: self.meta(),
+            meta: self.snapshot_meta(),
         }
     }
 
@@ -493,19 +493,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 *turn = None;
                 (Some(turn), tables)
             }
-            SnapshotData::Outgoing(view) => (None, self.stage_rows(view).await.map_err(io::Error::other)?),
+            SnapshotData::Outgoing(view) => (None, self.stage_snapshot_rows(view).await.map_err(io::Error::other)?),
         };
-        self.shared.freeze();
+        self.shared.freeze_view();
         let result = self.install_staged_snapshot(meta, tables).await;
         match result {
             Ok(()) => {
                 // Switch the view before publishing the index, because a reader that sees the new
                 // index must not get the old view.
-                self.shared.unfreeze();
+                self.shared.unfreeze_view();
                 *self.shared.digests.lock() = RecentDigests::default();
                 // A snapshot is ingested as table files, so it needs no flush.
                 self.shared.note_flushed(self.stored.last);
-                self.shared.publish(&self.stored.state, self.stored.last);
+                self.shared.publish_state(&self.stored.state, self.stored.last);
                 reached!("snapshot.installed");
                 metrics::counter!(RAFT_SNAPSHOTS_INSTALLED_TOTAL).increment(1);
                 Ok(())
@@ -526,7 +526,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             return Ok(None);
         }
         Ok(Some(Snapshot {
-            meta: self.meta(),
+            meta: self.snapshot_meta(),
             snapshot: SnapshotData::Outgoing(self.engine.view()),
         }))
     }
@@ -547,7 +547,7 @@ mod tests {
     use crate::log::writer::LogWriter;
     use crate::type_config::{EncodedCommand, log_id};
 
-    fn machine() -> (LogStore, StateMachine, Arc<Applied>, FatalSink) {
+    fn machine() -> (LogStore, StateMachine, Arc<AppliedState>, FatalSink) {
         let disk = FaultyDisk::new(1);
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let (fatal, shard) = (FatalSink::new(), ShardId(0));
@@ -606,7 +606,7 @@ mod tests {
         for stub in &stubs {
             assert!(stub.encoded.is_none());
             assert_eq!(stub.payload, Payload::Normal(EncodedCommand(Default::default())));
-            let whole = log.resolve_stub(stub.log_id, &mut ahead).unwrap();
+            let whole = log.read_full_entry(stub.log_id, &mut ahead).unwrap();
             assert_eq!(whole.payload, command(stub.log_id.index).payload);
             assert!(ahead.len() < 3, "a megabyte at a time");
         }
@@ -702,7 +702,7 @@ mod tests {
             let mut batch = Batch::default();
             let id = codec::encode(&log_id(1, index));
             batch.put(Family::Meta, keys::last_applied_key(shard), id);
-            applied.before_write(&batch);
+            applied.update_row_cache(&batch);
             engine.write(batch).unwrap();
             applied.expire_shared_view();
             assert_eq!(applied.next_index(), 0, "nothing is published yet");

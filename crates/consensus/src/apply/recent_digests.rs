@@ -2,9 +2,9 @@
 //!
 //! Members apply the log at different speeds. So each member remembers its digest after each recent
 //! entry, and sends the others a sample: the digests after its newest entries, and after every
-//! [`SAMPLE_STRIDE`]th entry before them. The newest digests reveal a difference at once between
-//! members that are close. The others are at the same indexes on all members, however far apart
-//! they are.
+//! [`OLDER_DIGEST_STRIDE`]th entry before them. The newest digests reveal a difference at once
+//! between members that are close. The others are at the same indexes on all members, however far
+//! apart they are.
 
 use std::collections::VecDeque;
 
@@ -13,10 +13,10 @@ use std::collections::VecDeque;
 const RECENT_DIGESTS_MAX: usize = 4_096;
 /// Number of newest entries whose digests are sent to other members.
 const NEWEST_DIGESTS_SENT: u64 = 16;
-/// Of the older digests, only that of every `SAMPLE_STRIDE`th entry is sent to other members.
-const SAMPLE_STRIDE: u64 = 64;
-/// Number of older digests, one per `SAMPLE_STRIDE` entries, that are sent to other members. At
-/// peak load they span a fraction of a second.
+/// Of the older digests, only that of every `OLDER_DIGEST_STRIDE`th entry is sent to other members.
+const OLDER_DIGEST_STRIDE: u64 = 64;
+/// Number of older digests, one per `OLDER_DIGEST_STRIDE` entries, that are sent to other members.
+/// At peak load they span a fraction of a second.
 const OLDER_DIGESTS_SENT: u64 = 32;
 
 /// The digest of everything that was applied up to a log entry.
@@ -64,8 +64,8 @@ impl RecentDigests {
             return Vec::new();
         };
         let newest = last.saturating_sub(NEWEST_DIGESTS_SENT - 1)..=last;
-        let earlier = (0..OLDER_DIGESTS_SENT).map_while(|back| (last / SAMPLE_STRIDE).checked_sub(back));
-        let earlier = earlier.map(|number| number * SAMPLE_STRIDE);
+        let earlier = (0..OLDER_DIGESTS_SENT).map_while(|back| (last / OLDER_DIGEST_STRIDE).checked_sub(back));
+        let earlier = earlier.map(|number| number * OLDER_DIGEST_STRIDE);
         let indexes = earlier
             .filter(|index| !newest.contains(index))
             .chain(newest.clone());

@@ -70,7 +70,7 @@ pub struct ClusterIdConflict {
 }
 
 /// The other clusters with the same ID that this node has been in contact with.
-pub(crate) struct OtherClusters {
+pub(crate) struct ConflictingClusters {
     engine: Arc<dyn Engine>,
     lately: Mutex<BTreeMap<BootstrapId, (Option<NodeId>, Instant)>>,
     /// A cluster that was bootstrapped before this node's. It is stored on disk, because it may
@@ -78,7 +78,7 @@ pub(crate) struct OtherClusters {
     earlier: OnceLock<BootstrapId>,
 }
 
-impl OtherClusters {
+impl ConflictingClusters {
     pub(crate) fn open(engine: Arc<dyn Engine>) -> Result<Self, EngineError> {
         let stored = engine.view().get(Family::RaftMeta, &keys::older_cluster_key())?;
         // The row has the expected length, because `DataDirectoryIds::open` rejects any other.
@@ -88,7 +88,7 @@ impl OtherClusters {
                 name: u64::from_be_bytes(*stored.last_chunk()?),
             })
         });
-        Ok(OtherClusters {
+        Ok(ConflictingClusters {
             engine,
             lately: Mutex::default(),
             earlier: earlier.map(OnceLock::from).unwrap_or_default(),
@@ -145,7 +145,7 @@ mod tests {
             time: Millis(time),
             name: 7,
         };
-        let others = OtherClusters::open(engine.clone()).unwrap();
+        let others = ConflictingClusters::open(engine.clone()).unwrap();
         for (own, other) in [(None, at(1)), (Some(at(3)), at(4)), (Some(at(3)), at(2))] {
             others.note_contact(own, None, other, &FatalSink::new());
         }
@@ -154,7 +154,7 @@ mod tests {
             stored.unwrap().unwrap()[..],
             [0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
         );
-        assert_eq!(OtherClusters::open(engine).unwrap().older_cluster(), Some(at(2)));
+        assert_eq!(ConflictingClusters::open(engine).unwrap().older_cluster(), Some(at(2)));
     }
 
     #[test]

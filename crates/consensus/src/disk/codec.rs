@@ -303,7 +303,7 @@ impl Stored for StagedTableMetadata {
 
 /// The identity of a data directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct DirectoryIdentity {
     /// The ID of the cluster that the directory belongs to.
     pub(crate) cluster_id: [u8; 16],
     /// The ID of the node that owns the directory.
@@ -322,7 +322,7 @@ pub(crate) struct IdentityRecord {
     format: u32,
 }
 
-impl Stored for Identity {
+impl Stored for DirectoryIdentity {
     const DESCRIPTION: &'static str = "the directory's identity";
     type Record = IdentityRecord;
 
@@ -336,7 +336,7 @@ impl Stored for Identity {
     }
 
     fn from_record(record: IdentityRecord) -> Result<Self, String> {
-        Ok(Identity {
+        Ok(DirectoryIdentity {
             cluster_id: record.cluster_id,
             node_id: record.node_id,
             directory: record.directory,
@@ -427,7 +427,7 @@ mod tests {
         identity.extend([8; 16]);
         identity.push(1);
         assert_stored_form(
-            Identity {
+            DirectoryIdentity {
                 cluster_id: [9; 16],
                 node_id: 5,
                 directory: [8; 16],

@@ -31,8 +31,8 @@ use parking_lot::{Mutex, MutexGuard};
 use uuid::Uuid;
 
 use crate::config::Directory;
-use crate::disk::bootstrap::{BootstrapId, OtherClusters};
-use crate::disk::codec::{self, Identity};
+use crate::disk::bootstrap::{BootstrapId, ConflictingClusters};
+use crate::disk::codec::{self, DirectoryIdentity};
 use crate::disk::keys;
 use crate::error::StartError;
 
@@ -41,21 +41,21 @@ pub(crate) const FORMAT: u32 = 1;
 
 /// The format of a directory into which a backup is being restored. No release starts a node with
 /// it.
-pub(crate) const FORMAT_UNFINISHED: u32 = u32::MAX;
+pub(crate) const FORMAT_UNFINISHED_RESTORE: u32 = u32::MAX;
 
 /// Checks that the data directory belongs to this node and cluster, and returns its random ID. An
 /// empty directory is first given an identity, durably.
-pub(crate) async fn check(
+pub(crate) async fn check_or_create(
     engine: &dyn Engine,
     cluster_id: ClusterId,
     node_id: NodeId,
 ) -> Result<Directory, StartError> {
-    let stored = engine.view().get(Family::RaftMeta, &keys::identity())?;
+    let stored = engine.view().get(Family::RaftMeta, &keys::identity_key())?;
     let Some(stored) = stored else {
         return create(engine, cluster_id, node_id).await;
     };
-    let found: Identity = codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
-    if found.format == FORMAT_UNFINISHED {
+    let found: DirectoryIdentity = codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
+    if found.format == FORMAT_UNFINISHED_RESTORE {
         return Err(StartError::NotRestored);
     }
     if found.format > FORMAT {
@@ -87,14 +87,14 @@ async fn create(
     cluster_id: ClusterId,
     node_id: NodeId,
 ) -> Result<Directory, StartError> {
-    let identity = Identity {
+    let identity = DirectoryIdentity {
         cluster_id: *cluster_id.0.as_bytes(),
         node_id,
         directory: *Uuid::now_v7().as_bytes(),
         format: FORMAT,
     };
     let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, keys::identity(), codec::encode(&identity));
+    batch.put(Family::RaftMeta, keys::identity_key(), codec::encode(&identity));
     engine.write(batch)?;
     crash_point!("start.identity-not-synced").await;
     engine.sync().await?;
@@ -117,8 +117,8 @@ impl Owner {
     /// [`Group::start`](crate::Group::start) will say why.
     pub fn of(engine: &dyn Engine, cluster_id: ClusterId) -> Result<Option<Owner>, StartError> {
         let view = engine.view();
-        let identity = match view.get(Family::RaftMeta, &keys::identity())? {
-            Some(stored) => match codec::decode::<Identity>(&stored) {
+        let identity = match view.get(Family::RaftMeta, &keys::identity_key())? {
+            Some(stored) => match codec::decode::<DirectoryIdentity>(&stored) {
                 Ok(found) if found.format == FORMAT && found.cluster_id == *cluster_id.0.as_bytes() => {
                     Some((found.node_id, found.directory))
                 }
@@ -126,7 +126,7 @@ impl Owner {
             },
             None => None,
         };
-        let mut is_empty = view.get(Family::RaftMeta, &keys::vote(ShardId(0)))?.is_none();
+        let mut is_empty = view.get(Family::RaftMeta, &keys::vote_key(ShardId(0)))?.is_none();
         for family in [Family::RaftLog, Family::Meta] {
             let mut rows = view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
             is_empty = is_empty && rows.next().transpose()?.is_none();
@@ -168,7 +168,7 @@ pub(crate) enum FounderListError {
 pub(crate) struct DataDirectoryIds {
     /// The ID of this node's own data directory.
     pub(crate) own: Directory,
-    pub(crate) other_clusters: OtherClusters,
+    pub(crate) other_clusters: ConflictingClusters,
     engine: Arc<dyn Engine>,
     known: Mutex<KnownDirectoryIds>,
     /// Held while a peer's directory ID is written, so that other callers wait for the write. The
@@ -235,7 +235,7 @@ impl DataDirectoryIds {
         drop(view);
         Ok(DataDirectoryIds {
             own,
-            other_clusters: OtherClusters::open(engine.clone())?,
+            other_clusters: ConflictingClusters::open(engine.clone())?,
             engine,
             known: Mutex::new(known),
             writing: Mutex::default(),
@@ -253,7 +253,7 @@ impl DataDirectoryIds {
     }
 
     /// The initial members' data directory IDs, in the wire format that every message carries.
-    pub(crate) fn wire_founders(&self) -> Vec<wire::Founder> {
+    pub(crate) fn founders_to_wire(&self) -> Vec<wire::Founder> {
         self.lock().told.clone()
     }
 
@@ -393,21 +393,21 @@ mod tests {
             .unwrap();
 
         let learner = open();
-        learner.learn_founders(&first.wire_founders(), true).unwrap();
-        learner.learn_founders(&other.wire_founders(), true).unwrap();
+        learner.learn_founders(&first.founders_to_wire(), true).unwrap();
+        learner.learn_founders(&other.founders_to_wire(), true).unwrap();
         assert_eq!(
             (learner.directory_of(2), learner.directory_of(3)),
             (Some([2; 16]), None)
         );
         learner.learn_founders(&[], false).unwrap();
-        let mut broken = other.wire_founders();
+        let mut broken = other.founders_to_wire();
         broken[0].directory.truncate(3);
         assert!(matches!(
             learner.learn_founders(&broken, false),
             Err(FounderListError::Unreadable)
         ));
-        assert_eq!(learner.wire_founders(), first.wire_founders());
-        learner.learn_founders(&other.wire_founders(), false).unwrap();
-        assert_eq!(learner.wire_founders(), other.wire_founders());
+        assert_eq!(learner.founders_to_wire(), first.founders_to_wire());
+        learner.learn_founders(&other.founders_to_wire(), false).unwrap();
+        assert_eq!(learner.founders_to_wire(), other.founders_to_wire());
     }
 }

@@ -5,10 +5,10 @@ use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_types::{Family, NodeId, RowKind, ShardId};
 
 /// The placeholder shard in keys that apply to the whole data directory.
-const DIRECTORY_SHARD: ShardId = ShardId(u32::MAX);
+const DIRECTORY_WIDE_SHARD: ShardId = ShardId(u32::MAX);
 
 /// The key of a log entry's row.
-pub(crate) fn log(shard: ShardId, index: u64) -> Bytes {
+pub(crate) fn log_entry_key(shard: ShardId, index: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(12);
     key.put_u32(shard.0);
     key.put_u64(index);
@@ -16,7 +16,7 @@ pub(crate) fn log(shard: ShardId, index: u64) -> Bytes {
 }
 
 /// The index in a log row's key.
-pub(crate) fn log_index(key: &[u8]) -> Option<u64> {
+pub(crate) fn parse_log_index(key: &[u8]) -> Option<u64> {
     let (_, index) = key.split_first_chunk::<4>()?;
     Some(u64::from_be_bytes(index.try_into().ok()?))
 }
@@ -29,7 +29,7 @@ fn node_key(kind: RowKind, shard: ShardId, node: NodeId) -> Bytes {
     [&kind.prefix(shard)[..], &node.to_be_bytes()].concat().into()
 }
 
-fn range(kind: RowKind, shard: ShardId) -> (Bytes, Bytes) {
+fn row_kind_range(kind: RowKind, shard: ShardId) -> (Bytes, Bytes) {
     (
         shard_key(kind, shard),
         Bytes::copy_from_slice(&kind.prefix_end(shard)),
@@ -41,7 +41,7 @@ pub(crate) fn parse_node_id(key: &[u8]) -> Option<NodeId> {
     Some(u64::from_be_bytes(key.get(5..)?.try_into().ok()?))
 }
 
-pub(crate) fn vote(shard: ShardId) -> Bytes {
+pub(crate) fn vote_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Vote, shard)
 }
 
@@ -58,7 +58,7 @@ pub(crate) fn compacted_erasure_key(shard: ShardId) -> Bytes {
 }
 
 /// The key of the row with the last committed log index that a member is known to have stored.
-pub(crate) fn held_index_key(shard: ShardId, node: NodeId) -> Bytes {
+pub(crate) fn member_log_position_key(shard: ShardId, node: NodeId) -> Bytes {
     node_key(RowKind::HeldLog, shard, node)
 }
 
@@ -69,13 +69,13 @@ pub(crate) fn dispute_key(shard: ShardId, node: NodeId) -> Bytes {
 
 /// The key range (end exclusive) of the rows that record state mismatches with other voters.
 pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
-    range(RowKind::Dispute, shard)
+    row_kind_range(RowKind::Dispute, shard)
 }
 
 /// The key range (end exclusive) in which releases up to 0.2.0 buffered the rows of an incoming
 /// snapshot.
 pub(crate) fn legacy_staged_rows_range(shard: ShardId) -> (Bytes, Bytes) {
-    range(RowKind::Staged, shard)
+    row_kind_range(RowKind::Staged, shard)
 }
 
 /// Splits a staged row's key into the family and the final key.
@@ -83,13 +83,13 @@ pub(crate) fn split_staged_key(key: &Bytes) -> Option<(Family, Bytes)> {
     Some((Family::from_u8(*key.get(5)?)?, key.slice(6..)))
 }
 
-pub(crate) fn identity() -> Bytes {
-    shard_key(RowKind::Identity, DIRECTORY_SHARD)
+pub(crate) fn identity_key() -> Bytes {
+    shard_key(RowKind::Identity, DIRECTORY_WIDE_SHARD)
 }
 
 /// The key of the row that records the ID of another node's data directory.
 pub(crate) fn peer_directory_key(node: NodeId) -> Bytes {
-    node_key(RowKind::PeerDirectory, DIRECTORY_SHARD, node)
+    node_key(RowKind::PeerDirectory, DIRECTORY_WIDE_SHARD, node)
 }
 
 /// The key of the row that records an older cluster with the same cluster ID. It is the directory
@@ -101,14 +101,14 @@ pub(crate) fn older_cluster_key() -> Bytes {
 
 /// The key of the row that records the ID of an initial member's data directory.
 pub(crate) fn founder_key(node: NodeId) -> Bytes {
-    node_key(RowKind::Founder, DIRECTORY_SHARD, node)
+    node_key(RowKind::Founder, DIRECTORY_WIDE_SHARD, node)
 }
 
 pub(crate) fn last_applied_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Applied, shard)
 }
 
-pub(crate) fn membership(shard: ShardId) -> Bytes {
+pub(crate) fn membership_key(shard: ShardId) -> Bytes {
     shard_key(RowKind::Membership, shard)
 }
 
@@ -125,18 +125,18 @@ mod tests {
     fn golden_bytes() {
         let shard = ShardId(1);
         let keys: [(Bytes, &[u8]); 14] = [
-            (vote(shard), b"\0\0\0\x01v"),
+            (vote_key(shard), b"\0\0\0\x01v"),
             (last_purged_key(shard), b"\0\0\0\x01p"),
             (install_marker_key(shard), b"\0\0\0\x01i"),
             (compacted_erasure_key(shard), b"\0\0\0\x01c"),
             (last_applied_key(shard), b"\0\0\0\x01a"),
-            (membership(shard), b"\0\0\0\x01m"),
-            (held_index_key(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
+            (membership_key(shard), b"\0\0\0\x01m"),
+            (member_log_position_key(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
             (dispute_key(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
             (legacy_staged_rows_range(shard).0, b"\0\0\0\x01s"),
             (legacy_staged_rows_range(shard).1, b"\0\0\0\x01t"),
-            (identity(), b"\xff\xff\xff\xffn"),
+            (identity_key(), b"\xff\xff\xff\xffn"),
             (peer_directory_key(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),
             (founder_key(2), b"\xff\xff\xff\xfff\0\0\0\0\0\0\0\x02"),
         ];

@@ -76,7 +76,7 @@ impl MemberLogPositions {
         (term == self.led.term).then_some(&mut self.led)
     }
 
-    fn note_held_index(&mut self, node: NodeId, index: u64) {
+    fn note_stored_index(&mut self, node: NodeId, index: u64) {
         let held = self.held.entry(node).or_insert(index);
         *held = index.max(*held);
     }
@@ -87,8 +87,8 @@ impl RollbackGuard {
     pub(crate) fn open(engine: Arc<dyn Engine>, shard: ShardId) -> Result<Self, StartError> {
         let mut held = BTreeMap::new();
         let (from, to) = (
-            keys::held_index_key(shard, 0),
-            keys::held_index_key(shard, NodeId::MAX),
+            keys::member_log_position_key(shard, 0),
+            keys::member_log_position_key(shard, NodeId::MAX),
         );
         let view = engine.view();
         let rows = view.scan(
@@ -137,7 +137,7 @@ impl RollbackGuard {
             .map(|(node, at)| (*node, index.min(*at)))
             .collect();
         for (node, index) in held {
-            known.note_held_index(node, index);
+            known.note_stored_index(node, index);
         }
     }
 
@@ -152,7 +152,7 @@ impl RollbackGuard {
         *matched = index.max(*matched);
         if let Some(committed) = led.committed {
             let index = committed.min(*matched);
-            known.note_held_index(node, index);
+            known.note_stored_index(node, index);
         }
     }
 
@@ -168,7 +168,7 @@ impl RollbackGuard {
     pub(crate) fn merge_positions_from(&self, header: &wire::PeerHeader) {
         let mut known = self.lock();
         for held in &header.held {
-            known.note_held_index(held.node, held.index);
+            known.note_stored_index(held.node, held.index);
         }
     }
 
@@ -180,7 +180,7 @@ impl RollbackGuard {
     }
 
     /// The last committed index that `node` certainly has.
-    pub(crate) fn index_held_by(&self, node: NodeId) -> Option<u64> {
+    pub(crate) fn last_index_stored_by(&self, node: NodeId) -> Option<u64> {
         self.lock().held.get(&node).copied()
     }
 
@@ -219,7 +219,7 @@ impl RollbackGuard {
             changed
         };
         for (node, index) in &changed {
-            let key = keys::held_index_key(self.shard, *node);
+            let key = keys::member_log_position_key(self.shard, *node);
             batch.put(Family::RaftMeta, key, index.to_be_bytes().to_vec());
         }
         let written = self.engine.write(batch);
@@ -292,7 +292,7 @@ mod tests {
         let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
         let known = RollbackGuard::open(engine.clone(), SHARD).unwrap();
         known.note_matched(3, 2, 10);
-        assert_eq!(known.index_held_by(2), None, "not committed");
+        assert_eq!(known.last_index_stored_by(2), None, "not committed");
         assert_eq!(
             missing_acknowledged_index(&header(&known, 2), Some(9), 3),
             Some(10)
@@ -315,7 +315,7 @@ mod tests {
         );
 
         known.note_committed(3, 7);
-        assert_eq!(known.index_held_by(2), Some(7));
+        assert_eq!(known.last_index_stored_by(2), Some(7));
         assert_eq!(
             missing_acknowledged_index(&header(&known, 2), Some(6), 4),
             Some(7)
@@ -327,12 +327,12 @@ mod tests {
         known.note_matched(5, 3, 20);
         known.note_matched(3, 2, 20);
         known.note_committed(3, 30);
-        assert_eq!((known.index_held_by(2), known.index_held_by(3)), (Some(7), None));
+        assert_eq!((known.last_index_stored_by(2), known.last_index_stored_by(3)), (Some(7), None));
         assert_eq!(header(&known, 2).acknowledged, None);
 
         known.store().unwrap();
         let later = RollbackGuard::open(engine, SHARD).unwrap();
-        assert_eq!(later.index_held_by(2), Some(7));
+        assert_eq!(later.last_index_stored_by(2), Some(7));
         // A third node learns from a message how much of the log node 2 holds.
         let other: Arc<dyn Engine> = Arc::new(FaultyDisk::new(2).open().unwrap());
         let third = RollbackGuard::open(other, SHARD).unwrap();
@@ -377,7 +377,7 @@ mod tests {
         assert_eq!(told, Ok(1), "a message waits for the engine");
         storing.join().unwrap().unwrap();
         assert_eq!(
-            RollbackGuard::open(engine, SHARD).unwrap().index_held_by(2),
+            RollbackGuard::open(engine, SHARD).unwrap().last_index_stored_by(2),
             Some(7)
         );
     }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 
 /// For a member that is down, the log may grow to the size of the state divided by this number.
-const STATE_TO_LOG_RATIO: u64 = 10;
+const STATE_TO_RETAINED_LOG_RATIO: u64 = 10;
 /// A member that makes no progress for this long gets a snapshot instead of the log. The log must
 /// not be kept for weeks, because it contains the data of accounts that were erased since.
 const MEMBER_DOWNTIME_MAX: Duration = Duration::from_secs(3 * 86_400);
@@ -70,9 +70,9 @@ fn is_log_worth_keeping(usage: &Usage, config: &ConsensusConfig) -> bool {
     // refuses new accounts.
     let free_min = config
         .log_disk_free_bytes_min
-        .max(state / (2 * STATE_TO_LOG_RATIO));
+        .max(state / (2 * STATE_TO_RETAINED_LOG_RATIO));
     let has_space = usage.disk_free_bytes.is_none_or(|free| free >= free_min);
-    state > LARGE_STATE_BYTES && log < state / STATE_TO_LOG_RATIO && has_space
+    state > LARGE_STATE_BYTES && log < state / STATE_TO_RETAINED_LOG_RATIO && has_space
 }
 
 #[cfg(all(test, not(madsim)))]

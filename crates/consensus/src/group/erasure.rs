@@ -92,7 +92,7 @@ impl Group {
         purge.wanted = purge.wanted.max(index);
         if purge.queued.0 < index {
             let purged = inner.log.last_purged().map_or(0, |id| id.index);
-            purge.queued = (purged, inner.writer.last_ticket());
+            purge.queued = (purged, inner.writer.last_enqueued_ticket());
         }
         match (purge.queued, purge.kept) {
             ((purged, ticket), _) if purged >= index => match inner.writer.last_written_ticket() >= ticket {

@@ -32,7 +32,7 @@ pub(crate) async fn flush_after_snapshots(raft: Raft, peers: Arc<Peers>, pause: 
         let snapshot = metrics.borrow_watched().snapshot;
         if snapshot == before
             && snapshot > peers.applied.last_flushed()
-            && flush(&peers, snapshot).await.is_err()
+            && flush_snapshot(&peers, snapshot).await.is_err()
         {
             return;
         }
@@ -57,7 +57,7 @@ pub(crate) async fn flush_up_to(raft: &Raft, peers: &Peers, wanted: Option<u64>)
         let covered = snapshot.map(|id| id.index);
         if covered >= wanted {
             if snapshot > peers.applied.last_flushed() {
-                flush(peers, snapshot).await.map_err(stopped)?;
+                flush_snapshot(peers, snapshot).await.map_err(stopped)?;
             }
             return Ok(covered.unwrap_or(0));
         }
@@ -76,7 +76,7 @@ pub(crate) async fn flush_up_to(raft: &Raft, peers: &Peers, wanted: Option<u64>)
 }
 
 /// Flushes everything that the snapshot covers. A failure stops the node.
-async fn flush(peers: &Peers, snapshot: Option<LogId>) -> Result<(), String> {
+async fn flush_snapshot(peers: &Peers, snapshot: Option<LogId>) -> Result<(), String> {
     peers.applied.flush(snapshot).await.map_err(|error| {
         let why = format!("flushing the state failed: {error}");
         peers.fatal.report(why.clone());

@@ -21,10 +21,10 @@ use super::erasure::{ErasureState, LogPurgeBlocker};
 use crate::apply::Raft;
 use crate::config::ConsensusConfig;
 use crate::fatal::FatalSink;
-use crate::log::change_count::ChangeCount;
+use crate::log::change_count::ChangeCountsByIndex;
 use crate::log::store::LogStore;
 use crate::log::writer::LogWriter;
-use crate::members::quorum::{is_majority, members_heard_since, probe};
+use crate::members::quorum::{is_majority, members_heard_since, probe_with_empty_entry};
 use crate::members::{best_successor, caught_up_members, quorum_timeout};
 use crate::metric_definitions::{
     LEADER_CHANGES_TOTAL, RAFT_IS_LEADER, RAFT_SLOW_DISK_HANDOVERS_TOTAL, RAFT_TERM,
@@ -46,11 +46,11 @@ const STALENESS_PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// members that are catching up.
 const CATCH_UP_RETENTION_FACTOR: u64 = 4;
 /// How often the free disk space is checked.
-const SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_SPACE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum time between two log messages about missing disk space.
-const SPACE_LOG_INTERVAL: Duration = Duration::from_secs(600);
+const LOW_SPACE_WARNING_INTERVAL: Duration = Duration::from_secs(600);
 /// How often the rollback guard stores how much of the log each member holds.
-const POSITION_STORE_INTERVAL: Duration = Duration::from_secs(5);
+const MEMBER_POSITIONS_SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps [`Leadership`] up to date. A leader is `ready` once a read barrier (a ReadIndex round) has
 /// succeeded in its term.
@@ -175,7 +175,7 @@ pub(crate) async fn watch_recovery(raft: Raft, tail: Option<u64>, recovered: wat
 
 /// Runs a read barrier periodically, so that an idle node still has a recent bound on the staleness
 /// of its state.
-pub(crate) async fn probe_staleness(barrier: Barrier, every: Duration) {
+pub(crate) async fn refresh_staleness_bound(barrier: Barrier, every: Duration) {
     loop {
         tokio::time::sleep(every).await;
         if barrier.staleness().is_none_or(|age| age >= every) {
@@ -249,10 +249,10 @@ impl Maintenance {
             }
             *self.peers.caught_up.lock() = caught_up_members(&metrics, quorum_timeout(&self.peers));
             self.snapshot_and_purge_log(&metrics, &mut purges).await;
-            applied.release_view();
+            applied.close_shared_view();
             self.note_own_log_position(&metrics);
             self.note_quorum_contact(&metrics);
-            if stored_at.elapsed() >= POSITION_STORE_INTERVAL && self.fatal.reason().is_none() {
+            if stored_at.elapsed() >= MEMBER_POSITIONS_SAVE_INTERVAL && self.fatal.reason().is_none() {
                 stored_at = Instant::now();
                 self.store_member_log_positions();
                 applied.incoming.discard_outdated(applied.next_index());
@@ -270,8 +270,8 @@ impl Maintenance {
     async fn snapshot_and_purge_log(&self, metrics: &RaftMetrics<TypeConfig>, purges: &mut PurgeState) {
         let (applied, config) = (&self.peers.applied, &*self.config);
         let usage = || applied.usage();
-        let mut at = self.positions(metrics);
-        let lacking = at.missing_changes(&applied.change_counts());
+        let mut at = self.log_positions(metrics);
+        let lacking = at.catch_up_lag_changes(&applied.change_counts());
         let kept = purges.room.retained_changes_max(&at, lacking, config, usage);
         // Ignore members that need a snapshot anyway, so that the log is kept for the slowest
         // member that can still catch up from it.
@@ -318,7 +318,7 @@ impl Maintenance {
     }
 
     /// Collects the log indexes of the members that decide how far the log may be purged.
-    fn positions(&self, metrics: &RaftMetrics<TypeConfig>) -> LogPositions {
+    fn log_positions(&self, metrics: &RaftMetrics<TypeConfig>) -> LogPositions {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);
         let matched = metrics.replication.as_ref();
         let matched_by = |node| matched.and_then(|matched| matched.get(&node).copied().flatten());
@@ -482,7 +482,7 @@ impl Maintenance {
                     // Leaving joint consensus cannot be reverted, so first check that a majority of
                     // the new voters answers.
                     let enough = |holders: &BTreeSet<NodeId>| is_majority(&after, holders);
-                    if probe(&raft, &fatal, JOINT_CONSENSUS_TIMEOUT / 2, enough)
+                    if probe_with_empty_entry(&raft, &fatal, JOINT_CONSENSUS_TIMEOUT / 2, enough)
                         .await
                         .is_err()
                     {
@@ -535,7 +535,7 @@ struct LogPositions {
 impl LogPositions {
     /// Number of changes that the member in `catching_up` or the archive lacks, whichever lacks
     /// more.
-    fn missing_changes(&self, changes: &ChangeCount) -> u64 {
+    fn catch_up_lag_changes(&self, changes: &ChangeCountsByIndex) -> u64 {
         let of_member = self.catching_up.map(|(_, index)| index);
         let has = of_member.into_iter().chain(self.archived).min();
         let has = changes.changes_up_to(has.unwrap_or(self.applied));
@@ -551,7 +551,7 @@ fn log_retention_point(
     at: &LogPositions,
     config: &ConsensusConfig,
     kept: u64,
-    changes: &ChangeCount,
+    changes: &ChangeCountsByIndex,
 ) -> Option<(u64, LogPurgeBlocker)> {
     let at_most = |count, index: u64| index.max(changes.index_before_newest(count, at.applied));
     let for_last = LogPurgeBlocker::ForMember(at.furthest_behind);
@@ -574,7 +574,7 @@ fn log_purge_index(
     at: &LogPositions,
     config: &ConsensusConfig,
     kept: u64,
-    changes: &ChangeCount,
+    changes: &ChangeCountsByIndex,
 ) -> Option<u64> {
     let index_before_newest = |count| changes.index_before_newest(count, at.applied);
     if at
@@ -603,9 +603,9 @@ struct CachedDiskSpaceCheck {
 impl CachedDiskSpaceCheck {
     /// The number of changes that the log may retain for members that are catching up and for the
     /// archive. With enough disk space there is no limit. `lacking`: see
-    /// [`LogPositions::missing_changes`]. `usage` is called at most once per
-    /// [`SPACE_CHECK_INTERVAL`], and only if `lacking` exceeds what is retained regardless of disk
-    /// space.
+    /// [`LogPositions::catch_up_lag_changes`]. `usage` is called at most once per
+    /// [`DISK_SPACE_CHECK_INTERVAL`], and only if `lacking` exceeds what is retained regardless of
+    /// disk space.
     fn retained_changes_max(
         &mut self,
         at: &LogPositions,
@@ -621,7 +621,7 @@ impl CachedDiskSpaceCheck {
         }
         if self
             .looked_at
-            .is_none_or(|at| at.elapsed() >= SPACE_CHECK_INTERVAL)
+            .is_none_or(|at| at.elapsed() >= DISK_SPACE_CHECK_INTERVAL)
         {
             self.looked_at = Some(Instant::now());
             let free = usage().disk_free_bytes;
@@ -630,7 +630,7 @@ impl CachedDiskSpaceCheck {
         if self.is_there {
             return u64::MAX;
         }
-        if self.told_at.is_none_or(|at| at.elapsed() >= SPACE_LOG_INTERVAL) {
+        if self.told_at.is_none_or(|at| at.elapsed() >= LOW_SPACE_WARNING_INTERVAL) {
             self.told_at = Some(Instant::now());
             reached!("log.no-room-for-a-receiver");
             let node = at.catching_up.map(|(node, _)| node);
@@ -669,7 +669,7 @@ mod tests {
                 needed,
                 ..LogPositions::default()
             };
-            log_purge_index(&at, &config, 0, &ChangeCount::default())
+            log_purge_index(&at, &config, 0, &ChangeCountsByIndex::default())
         };
         let awaited = LogPositions {
             snapshot: 1_000,
@@ -678,7 +678,7 @@ mod tests {
             ..LogPositions::default()
         };
         assert_eq!(
-            log_purge_index(&awaited, &config, 400, &ChangeCount::default()),
+            log_purge_index(&awaited, &config, 400, &ChangeCountsByIndex::default()),
             Some(300)
         );
         assert_eq!(purge(None, 1_000), Some(990), "a follower");
@@ -708,8 +708,8 @@ mod tests {
                 disk_free_bytes: free,
                 ..Usage::default()
             };
-            let one_each = ChangeCount::default();
-            let kept = room.retained_changes_max(at, at.missing_changes(&one_each), &config, usage);
+            let one_each = ChangeCountsByIndex::default();
+            let kept = room.retained_changes_max(at, at.catch_up_lag_changes(&one_each), &config, usage);
             log_purge_index(at, &config, kept, &one_each)
         };
         assert_eq!(purge(&at, None), Some(900), "past the hopeless");
@@ -741,10 +741,10 @@ mod tests {
                 disk_free_bytes: Some(free_bytes),
                 ..Usage::default()
             };
-            let one_each = ChangeCount::default();
+            let one_each = ChangeCountsByIndex::default();
             let kept = CachedDiskSpaceCheck::default().retained_changes_max(
                 &at,
-                at.missing_changes(&one_each),
+                at.catch_up_lag_changes(&one_each),
                 &config,
                 usage,
             );

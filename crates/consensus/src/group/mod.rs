@@ -44,7 +44,7 @@ pub use self::erasure::LogPurgeBlocker;
 use self::failover::{Failover, LeaderLiveness};
 pub use self::trust::DryRunError;
 use crate::apply::Raft;
-use crate::apply::applied::Applied;
+use crate::apply::applied::AppliedState;
 use crate::apply::recent_digests::StateDigest;
 use crate::apply::suspicion;
 use crate::config::{ConsensusConfig, Directory, PeerAddresses, PeerTls};
@@ -70,7 +70,7 @@ use crate::restore::applied_log::AppliedLog;
 use crate::restore::state_export::StateExport;
 use crate::runtime::{PeerServerOf, timeout_at};
 use crate::status::{
-    Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, format_id,
+    Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, format_membership_id,
 };
 use crate::trace;
 use crate::type_config::{ApplyReply, EncodedCommand, TypeConfig};
@@ -89,7 +89,7 @@ struct Inner {
     raft: Raft,
     writer: LogWriter,
     log: LogStore,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     peers: Arc<Peers>,
     directories: Arc<DataDirectoryIds>,
     cleaning: Arc<ErasureState>,
@@ -331,7 +331,7 @@ impl Group {
 
     /// Waits until the entry at `index` is applied here.
     pub async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<(), Timeout> {
-        timeout_at(deadline, self.inner.applied.wait(index))
+        timeout_at(deadline, self.inner.applied.wait_applied(index))
             .await
             .map_err(|_| Timeout)
     }
@@ -404,7 +404,7 @@ impl Group {
     /// Some of the digests that the state had after recent entries, so that other members can
     /// compare them with their own.
     pub fn digests(&self) -> Vec<StateDigest> {
-        self.inner.applied.digests()
+        self.inner.applied.digest_sample()
     }
 
     /// A consistent view of the applied state.
@@ -522,7 +522,7 @@ impl Group {
                 .as_ref()
                 .map(|at| millis(at.0.elapsed())),
             members: self.inner.member_statuses(&metrics),
-            membership_id: format_id(membership.log_id().as_ref()),
+            membership_id: format_membership_id(membership.log_id().as_ref()),
             membership_committed: membership_at.is_some() && membership_at <= committed,
             voter_sets: membership
                 .get_joint_config()
@@ -775,7 +775,7 @@ impl Inner {
         ];
         if self.config.staleness_probe_ms > 0 {
             let every = Duration::from_millis(self.config.staleness_probe_ms);
-            let probe = maintenance::probe_staleness(self.barrier.clone(), every);
+            let probe = maintenance::refresh_staleness_bound(self.barrier.clone(), every);
             tasks.push(guarded("the staleness probe", probe.boxed()));
         }
         tasks

@@ -37,9 +37,9 @@ use crate::network::peers::Peers;
 use crate::network::{NetworkFactory, convert, relay};
 use crate::reads::leader_rounds::{FollowerReadRounds, FollowerVote};
 use crate::reads::leader_state::LeaderError;
-use crate::runtime::{stopped, timeout};
+use crate::runtime::{wait_until_stopping, timeout};
 use crate::snapshot::SnapshotData;
-use crate::snapshot::incoming::{SENDER_SILENCE_TIMEOUT, next_part};
+use crate::snapshot::incoming::{SENDER_SILENCE_TIMEOUT, next_chunk_part};
 use crate::trace;
 use crate::type_config::{Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -107,14 +107,14 @@ impl PeerService {
                 header.shard
             )));
         }
-        self.check_directories(&header)?;
+        self.check_directory_ids(&header)?;
         self.check_epoch(&header)?;
         self.check_not_rolled_back(&header)?;
         if !header.trace_parent.is_empty() {
             tracing::debug!(
                 node = config.node_id,
                 from = header.from_node,
-                trace_id = trace::id(&header.trace_parent),
+                trace_id = trace::trace_id_of(&header.trace_parent),
                 "{what}"
             );
         }
@@ -150,7 +150,7 @@ impl PeerService {
 
     /// Rejects nodes that have lost their data directory, and detects that this node has lost its
     /// own.
-    fn check_directories(&self, header: &wire::PeerHeader) -> Result<(), Status> {
+    fn check_directory_ids(&self, header: &wire::PeerHeader) -> Result<(), Status> {
         let Inner { peers, fatal, .. } = &*self.inner;
         let Peers {
             config, directories, ..
@@ -236,7 +236,7 @@ impl PeerService {
     ) -> Result<T, Status> {
         match self.inner.fatal.unless_failed(work).await {
             Some(answer) => answer.map_err(raft_stopped_status),
-            None => Err(failed_status(self.inner.fatal.reason())),
+            None => Err(node_failed_status(self.inner.fatal.reason())),
         }
     }
 
@@ -248,7 +248,7 @@ impl PeerService {
     }
 
     /// Returns the reply, unless the node has failed meanwhile.
-    fn respond<T>(&self, reply: T) -> Result<Response<T>, Status> {
+    fn respond_unless_failed<T>(&self, reply: T) -> Result<Response<T>, Status> {
         check_not_failed(&self.inner.fatal)?;
         Ok(Response::new(reply))
     }
@@ -289,7 +289,7 @@ impl PeerService {
             return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         let last = request.last_log_id.map(|id| id.index);
-        let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.index_held_by(id)?)));
+        let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.last_index_stored_by(id)?)));
         match held {
             Some((id, held)) if last < Some(held) => {
                 Err(Status::failed_precondition(rollback_message(id, last, held)))
@@ -318,7 +318,7 @@ impl PeerService {
         let ttl = Duration::from_millis(u64::from(deadline_ms));
         let result = match timeout(ttl, self.inner.rounds.join_with_vote(vouched)).await {
             Ok(Ok(id)) => {
-                self.inner.peers.commit_notices.send_undelayed_through(id.index);
+                self.inner.peers.commit_notices.disable_delay_until_committed(id.index);
                 Kind::ReadLogId(convert::log_id_to_wire(&id))
             }
             Ok(Err(LeaderError::NotLeader(leader))) => Kind::NotLeader(wire::NotLeader {
@@ -342,7 +342,7 @@ impl PeerService {
         chunks: Streaming<wire::SnapshotChunk>,
     ) -> Result<(wire::SnapshotStart, SnapshotData), Status> {
         let mut chunks = chunks.map(|chunk| chunk?.decompress());
-        let Some(wire::snapshot_chunk::Part::Start(mut start)) = next_part(&mut chunks).await? else {
+        let Some(wire::snapshot_chunk::Part::Start(mut start)) = next_chunk_part(&mut chunks).await? else {
             return Err(Status::invalid_argument(
                 "a snapshot must begin with its start message",
             ));
@@ -391,12 +391,12 @@ fn epochs_contradict(one: (u64, u64), other: (u64, u64)) -> bool {
 /// what was true before the failure.
 fn check_not_failed(fatal: &FatalSink) -> Result<(), Status> {
     match fatal.reason() {
-        Some(reason) => Err(failed_status(Some(reason))),
+        Some(reason) => Err(node_failed_status(Some(reason))),
         None => Ok(()),
     }
 }
 
-fn failed_status(reason: Option<String>) -> Status {
+fn node_failed_status(reason: Option<String>) -> Status {
     reached!("peer.silent-after-failure");
     Status::unavailable(format!("this node has failed: {}", reason.unwrap_or_default()))
 }
@@ -476,7 +476,7 @@ impl peer_service_server::PeerService for PeerService {
         self.inner.pulse.note_heartbeat();
         let request = convert::append_from_wire(request)?;
         let reply = self.call_raft(self.inner.raft.append_entries(request)).await?;
-        self.respond(convert::append_reply_to_wire(reply))
+        self.respond_unless_failed(convert::append_reply_to_wire(reply))
     }
 
     type ConfirmLeaderStream = BoxStream<'static, Result<wire::ConfirmLeaderReply, Status>>;
@@ -503,13 +503,13 @@ impl peer_service_server::PeerService for PeerService {
             });
         // The stream must end when this node stops, because a stopping node waits for all streams
         // that it serves, and the leader keeps this one open.
-        Ok(Response::new(replies.take_until(stopped(stopping)).boxed()))
+        Ok(Response::new(replies.take_until(wait_until_stopping(stopping)).boxed()))
     }
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
         let request = self.checked_vote_request(request.into_inner(), "vote")?;
         let reply = self.call_raft(self.inner.raft.vote(request)).await?;
-        self.respond(convert::vote_reply_to_wire(&reply))
+        self.respond_unless_failed(convert::vote_reply_to_wire(&reply))
     }
 
     async fn pre_vote(
@@ -522,13 +522,13 @@ impl peer_service_server::PeerService for PeerService {
             let Inner { log, pulse, .. } = &*self.inner;
             let term = request.vote.leader_id.term.saturating_sub(1);
             let is_fit = request.last_log_id >= log.last_log_id() && term == log.voted_term();
-            return self.respond(wire::VoteReply {
+            return self.respond_unless_failed(wire::VoteReply {
                 granted: is_fit && pulse.agrees_leader_gone(term),
                 ..Default::default()
             });
         }
         let reply = self.call_raft(self.inner.raft.pre_vote(request)).await?;
-        self.respond(convert::vote_reply_to_wire(&reply))
+        self.respond_unless_failed(convert::vote_reply_to_wire(&reply))
     }
 
     async fn install_snapshot(
@@ -547,7 +547,7 @@ impl peer_service_server::PeerService for PeerService {
         let snapshot = Snapshot { meta, snapshot };
         let installed = self.inner.raft.install_full_snapshot(vote, snapshot);
         let reply = self.call_raft(installed).await?;
-        self.respond(wire::SnapshotReply {
+        self.respond_unless_failed(wire::SnapshotReply {
             vote: Some(convert::vote_to_wire(&reply.vote)),
         })
     }
@@ -566,8 +566,8 @@ impl peer_service_server::PeerService for PeerService {
             Some(offer) => self.answer_snapshot_offer(offer).await?,
             None => None,
         };
-        let (steps, received_bytes, installed_bytes) = applied.incoming.progress.read();
-        self.respond(wire::SnapshotProgressReply {
+        let (steps, received_bytes, installed_bytes) = applied.incoming.progress.steps_and_bytes();
+        self.respond_unless_failed(wire::SnapshotProgressReply {
             applied_next: applied.next_index(),
             busy,
             steps,
@@ -592,7 +592,7 @@ impl peer_service_server::PeerService for PeerService {
         let replies = relay::relay_snapshot_for_leader(factory, &self.inner.raft, request).await?;
         let fatal = self.inner.fatal.clone();
         let replies = replies.map(move |reply| check_not_failed(&fatal).and(reply));
-        self.respond(replies.take_until(stopped(self.inner.stopping.clone())).boxed())
+        self.respond_unless_failed(replies.take_until(wait_until_stopping(self.inner.stopping.clone())).boxed())
     }
 
     async fn transfer_leader(
@@ -626,7 +626,7 @@ impl peer_service_server::PeerService for PeerService {
                 })
             }
         };
-        self.respond(wire::TransferLeaderReply { result: Some(result) })
+        self.respond_unless_failed(wire::TransferLeaderReply { result: Some(result) })
     }
 
     async fn rehearse(
@@ -653,7 +653,7 @@ impl peer_service_server::PeerService for PeerService {
         reached!("peer.rehearsed");
         peers.applied.store_dry_run_digests(rehearsal.digest_sample());
         let reached = rehearsal.digest();
-        self.respond(wire::RehearseReply {
+        self.respond_unless_failed(wire::RehearseReply {
             index: reached.index,
             digest: reached.digest.to_vec().into(),
         })
@@ -670,7 +670,7 @@ impl peer_service_server::PeerService for PeerService {
             let service = service.clone();
             async move { service.answer_read_index(request?).await }
         });
-        let stopping = stopped(self.inner.stopping.clone());
+        let stopping = wait_until_stopping(self.inner.stopping.clone());
         Ok(Response::new(replies.take_until(stopping).boxed()))
     }
 }

@@ -11,7 +11,7 @@ use tracing::Instrument;
 
 use crate::apply::Raft;
 use crate::apply::StateMachine;
-use crate::apply::applied::Applied;
+use crate::apply::applied::AppliedState;
 use crate::config::ConsensusConfig;
 use crate::disk::identity::{self, DataDirectoryIds};
 use crate::disk::rollback_guard::RollbackGuard;
@@ -22,7 +22,7 @@ use crate::log::writer::LogWriter;
 use crate::network::NetworkFactory;
 use crate::network::peers::Peers;
 use crate::runtime::report_panics;
-use crate::snapshot::{Progress, install};
+use crate::snapshot::{IncomingSnapshotProgress, install};
 
 /// The stored log, state and metadata of a node's group.
 pub(crate) struct StoredGroup {
@@ -32,7 +32,7 @@ pub(crate) struct StoredGroup {
     /// The last index that the log had when it was opened.
     pub(crate) tail: Option<u64>,
     pub(crate) machine: StateMachine,
-    pub(crate) applied: Arc<Applied>,
+    pub(crate) applied: Arc<AppliedState>,
 }
 
 impl StoredGroup {
@@ -44,10 +44,10 @@ impl StoredGroup {
         writer: &LogWriter,
         fatal: &FatalSink,
     ) -> Result<Self, StartError> {
-        let directory = identity::check(&**engine, config.cluster_id, config.node_id).await?;
-        let resumed = install::finish_install(engine, config.shard, &Progress::default())
+        let directory = identity::check_or_create(&**engine, config.cluster_id, config.node_id).await?;
+        let resumed = install::finish_install(engine, config.shard, &IncomingSnapshotProgress::default())
             .await
-            .map_err(damage_error)?;
+            .map_err(start_error_from_io)?;
         if resumed {
             reached!("snapshot.install-resumed-at-start");
         }
@@ -62,7 +62,7 @@ impl StoredGroup {
             config.shard,
             config.log_cache_bytes,
         )
-        .map_err(damage_error)?;
+        .map_err(start_error_from_io)?;
         if config.is_log_archived {
             log.set_archived(0);
         }
@@ -74,14 +74,14 @@ impl StoredGroup {
             config.hot_rows_bytes,
             fatal.clone(),
         )
-        .map_err(damage_error)?;
+        .map_err(start_error_from_io)?;
         // The log ends before the applied state if the node crashed after it had installed a
         // snapshot and before it had purged the entries that the snapshot covers.
         if let Some(last) = machine.last_applied()
             && log.last_log_id().is_some_and(|end| end.index < last.index)
         {
             reached!("log.shorter-than-the-state");
-            log.purge(last).await.map_err(damage_error)?;
+            log.purge(last).await.map_err(start_error_from_io)?;
         }
         let rollback_guard = Arc::new(RollbackGuard::open(engine.clone(), config.shard)?);
         Ok(StoredGroup {
@@ -95,7 +95,7 @@ impl StoredGroup {
     }
 }
 
-fn damage_error(error: std::io::Error) -> StartError {
+fn start_error_from_io(error: std::io::Error) -> StartError {
     match error.get_ref().and_then(|cause| cause.downcast_ref()) {
         Some(ApplyError::<EngineError>::FeatureLevel { .. }) => StartError::NewerLevel(error.to_string()),
         _ => StartError::Damaged(error.to_string()),

@@ -22,18 +22,18 @@ const SAMPLES_MAX: usize = 16_384;
 /// Maps a log index to the number of data changes up to it, and back. One entry may hold many
 /// changes.
 #[derive(Debug, Default)]
-pub(crate) struct ChangeCount {
+pub(crate) struct ChangeCountsByIndex {
     /// The samples, oldest first. The newest is that of the last applied entry.
-    marks: VecDeque<Sample>,
+    marks: VecDeque<CountSample>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Sample {
+struct CountSample {
     index: u64,
     changes: u64,
 }
 
-impl ChangeCount {
+impl ChangeCountsByIndex {
     /// Notes the number of changes up to the last applied entry.
     pub(crate) fn advance(&mut self, index: u64, changes: u64) {
         // Log indexes and change counts only grow, so this loop is only a safeguard that keeps the
@@ -50,7 +50,7 @@ impl ChangeCount {
         if self.marks.len() == SAMPLES_MAX {
             self.marks.pop_front();
         }
-        self.marks.push_back(Sample { index, changes });
+        self.marks.push_back(CountSample { index, changes });
     }
 
     /// The number of changes up to a log index.
@@ -71,7 +71,7 @@ impl ChangeCount {
     /// Converts an index to a change count, or the reverse. `pair` returns both numbers of a
     /// sample, the given kind first. Between two samples it interpolates linearly. Outside them it
     /// assumes one change per entry.
-    fn interpolate(&self, given: u64, pair: fn(&Sample) -> (u64, u64)) -> u64 {
+    fn interpolate(&self, given: u64, pair: fn(&CountSample) -> (u64, u64)) -> u64 {
         let after = self.marks.partition_point(|mark| pair(mark).0 <= given);
         let before = after.checked_sub(1).and_then(|at| self.marks.get(at)).map(pair);
         match (before, self.marks.get(after).map(pair)) {
@@ -96,7 +96,7 @@ const ROWS_PER_CHANGE: u64 = 8;
 /// members differ by a constant.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionChangeCount {
-    pub(crate) count: ChangeCount,
+    pub(crate) count: ChangeCountsByIndex,
     /// The state machine's change count at the last applied entry.
     counted: u64,
     /// The estimated number of changes that have no change log event, such as logins, up to the
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_log_with_one_change_per_entry_is_counted_exactly() {
-        let mut count = ChangeCount::default();
+        let mut count = ChangeCountsByIndex::default();
         assert_eq!((count.changes_up_to(5), count.index_at_count(5)), (5, 5));
         for index in 100..5_000 {
             count.advance(index, index);
@@ -141,7 +141,7 @@ mod tests {
 
     #[test]
     fn an_entry_with_many_changes_counts_as_many() {
-        let mut count = ChangeCount::default();
+        let mut count = ChangeCountsByIndex::default();
         // From index 1,000 on, each entry has 100 changes.
         for entries in 0..500 {
             count.advance(1_000 + entries, 1_000 + entries * 100);
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn the_marks_are_limited_and_stay_in_order() {
-        let mut count = ChangeCount::default();
+        let mut count = ChangeCountsByIndex::default();
         for entry in 1..=2 * SAMPLES_MAX as u64 {
             count.advance(entry, entry * SAMPLE_STRIDE);
         }

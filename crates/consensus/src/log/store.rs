@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 
 use crate::disk::entry::{self, EntryError};
 use crate::disk::{codec, keys};
-use crate::log::change_count::ChangeCount;
-use crate::log::writer::{Completion, LogWriter};
+use crate::log::change_count::ChangeCountsByIndex;
+use crate::log::writer::{WriteCompletion, LogWriter};
 use crate::runtime::yield_to_others;
 use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
@@ -33,8 +33,8 @@ const LOG_READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of entries that the state machine reads ahead.
 const READ_AHEAD_ENTRIES_MAX: u64 = 256;
 /// The average size of a change is computed only from at least this many changes or bytes.
-const SAMPLE_CHANGES_MIN: u64 = 1_000;
-const SAMPLE_BYTES_MIN: usize = 8 << 20;
+const AVERAGE_SAMPLE_CHANGES_MIN: u64 = 1_000;
+const AVERAGE_SAMPLE_BYTES_MIN: usize = 8 << 20;
 
 /// The log of one shard. Clones share it.
 #[derive(Clone)]
@@ -47,13 +47,13 @@ struct Inner {
     writer: LogWriter,
     shard: ShardId,
     tail_bytes_max: usize,
-    log: Mutex<Log>,
+    log: Mutex<InMemoryLog>,
 }
 
 /// The log's state in memory. It already includes the writes that still wait in the log writer's
 /// queue.
 #[derive(Default)]
-struct Log {
+struct InMemoryLog {
     vote: Option<Vote>,
     /// The term of the last vote that was reported to Raft as durable. Raft holds back every reply
     /// that depends on a newer vote.
@@ -94,7 +94,7 @@ impl LogStore {
         let log = {
             let view = engine.view();
             let read = |key: bytes::Bytes| view.get(Family::RaftMeta, &key).map_err(io::Error::other);
-            let vote = read(keys::vote(shard))?
+            let vote = read(keys::vote_key(shard))?
                 .map(|bytes| codec::decode::<Vote>(&bytes))
                 .transpose()
                 .map_err(io::Error::other)?;
@@ -102,7 +102,7 @@ impl LogStore {
                 .map(|bytes| codec::decode::<LogId>(&bytes))
                 .transpose()
                 .map_err(io::Error::other)?;
-            let (from, to) = (keys::log(shard, 0), keys::log(shard, u64::MAX));
+            let (from, to) = (keys::log_entry_key(shard, 0), keys::log_entry_key(shard, u64::MAX));
             let end = |direction| {
                 view.scan(
                     Family::RaftLog,
@@ -120,19 +120,19 @@ impl LogStore {
                 .transpose()?;
             let first = match &purged {
                 Some(purged) => purged.index + 1,
-                None => oldest.and_then(|(key, _)| keys::log_index(&key)).unwrap_or(0),
+                None => oldest.and_then(|(key, _)| keys::parse_log_index(&key)).unwrap_or(0),
             };
             // After a snapshot install, the log may be purged past its last entry. Then it is
             // empty, and the last purged log ID is the last log ID.
             let last = higher_log_id(newest.map(|entry| entry.log_id), purged);
-            Log {
+            InMemoryLog {
                 vote,
                 promised_term: vote.map_or(0, |vote| vote.leader_id.term),
                 purged,
                 last,
                 highest_index: last.map(|id| id.index),
                 first,
-                ..Log::default()
+                ..InMemoryLog::default()
             }
         };
         Ok(LogStore {
@@ -178,17 +178,17 @@ impl LogStore {
     pub(crate) async fn wait_all_written(&self) -> io::Result<()> {
         self.inner
             .writer
-            .wait_written(self.inner.writer.last_ticket())
+            .wait_written(self.inner.writer.last_enqueued_ticket())
             .await
     }
 
     /// The average size of the newest changes, bytes. `None` if there are too few in memory.
-    pub(crate) fn average_change_bytes(&self, changes: &ChangeCount) -> Option<u64> {
+    pub(crate) fn average_change_bytes(&self, changes: &ChangeCountsByIndex) -> Option<u64> {
         let log = self.lock();
         let (first, last) = (log.tail.front()?, log.tail.back()?);
         let before = first.entry.log_id.index.saturating_sub(1);
         let number = changes.changes_up_to(last.entry.log_id.index) - changes.changes_up_to(before);
-        let enough = number >= SAMPLE_CHANGES_MIN || log.tail_bytes >= SAMPLE_BYTES_MIN;
+        let enough = number >= AVERAGE_SAMPLE_CHANGES_MIN || log.tail_bytes >= AVERAGE_SAMPLE_BYTES_MIN;
         enough.then(|| log.tail_bytes as u64 / number.max(1))
     }
 
@@ -253,7 +253,7 @@ impl LogStore {
     /// Reads the full entry for a stub, which is an entry without its command. `ahead` buffers the
     /// following entries, which may be uncommitted, so it must not be reused for entries that are
     /// committed later.
-    pub(crate) fn resolve_stub(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
+    pub(crate) fn read_full_entry(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
         while ahead
             .pop_front_if(|next| next.log_id.index < stub.index)
             .is_some()
@@ -276,7 +276,7 @@ impl LogStore {
         self.lock().vote
     }
 
-    fn lock(&self) -> MutexGuard<'_, Log> {
+    fn lock(&self) -> MutexGuard<'_, InMemoryLog> {
         self.inner.log.lock()
     }
 
@@ -316,8 +316,8 @@ impl LogStore {
         if let Some(view) = view {
             reached!("log.read-from-disk");
             let (from, to) = (
-                keys::log(self.inner.shard, start),
-                keys::log(self.inner.shard, stored_end),
+                keys::log_entry_key(self.inner.shard, start),
+                keys::log_entry_key(self.inner.shard, stored_end),
             );
             let rows = view.scan(
                 Family::RaftLog,
@@ -329,8 +329,8 @@ impl LogStore {
             for row in rows {
                 let (key, value) = row.map_err(io::Error::other)?;
                 let entry = decode(&*self.inner.engine, &value)?;
-                if keys::log_index(&key) != Some(expected) || entry.log_id.index != expected {
-                    return Err(missing_entry(expected, entry.log_id.index));
+                if keys::parse_log_index(&key) != Some(expected) || entry.log_id.index != expected {
+                    return Err(missing_entry_error(expected, entry.log_id.index));
                 }
                 expected += 1;
                 bytes += value.len();
@@ -340,7 +340,7 @@ impl LogStore {
                 }
             }
             if expected != stored_end {
-                return Err(missing_entry(expected, stored_end));
+                return Err(missing_entry_error(expected, stored_end));
             }
         }
         for entry in from_tail {
@@ -364,7 +364,7 @@ fn decode(engine: &dyn Engine, stored: &bytes::Bytes) -> io::Result<LogEntry> {
     })
 }
 
-fn missing_entry(expected: u64, found: u64) -> io::Error {
+fn missing_entry_error(expected: u64, found: u64) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
         format!("the Raft log is damaged: entry {expected} is missing, found {found}"),
@@ -393,7 +393,7 @@ fn index_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     (start, end)
 }
 
-impl Log {
+impl InMemoryLog {
     /// Removes written entries from memory until at most `bytes_max` bytes remain.
     fn evict(&mut self, written: u64, bytes_max: usize) {
         while self.tail_bytes > bytes_max {
@@ -515,16 +515,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let (sender, receiver) = oneshot::channel();
         {
             let mut log = self.lock();
-            let op = Op::Put(Family::RaftMeta, keys::vote(inner.shard), value);
+            let op = Op::Put(Family::RaftMeta, keys::vote_key(inner.shard), value);
             if planted!("vote-not-synced") {
-                inner.writer.enqueue(room, vec![op], 0, Completion::NotAwaited)?;
+                inner.writer.enqueue(room, vec![op], 0, WriteCompletion::NotAwaited)?;
                 log.vote = Some(*vote);
                 log.promised_term = vote.leader_id.term;
                 return Ok(());
             }
             inner
                 .writer
-                .enqueue(room, vec![op], 0, Completion::Reply(sender))?;
+                .enqueue(room, vec![op], 0, WriteCompletion::Reply(sender))?;
             log.vote = Some(*vote);
         }
         crash_point!("vote.queued-not-synced").await;
@@ -553,7 +553,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             total += bytes;
             ops.push(Op::Put(
                 Family::RaftLog,
-                keys::log(inner.shard, entry.log_id.index),
+                keys::log_entry_key(inner.shard, entry.log_id.index),
                 encoded,
             ));
             cached.push_back(CachedEntry {
@@ -569,12 +569,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let next = log.last.map_or(first, |id| id.index + 1);
         for (expected, new) in (next..).zip(&cached) {
             if new.entry.log_id.index != expected {
-                return Err(missing_entry(expected, new.entry.log_id.index));
+                return Err(missing_entry_error(expected, new.entry.log_id.index));
             }
         }
         let ticket = inner
             .writer
-            .enqueue(room, ops, cached.len(), Completion::Flushed(callback))?;
+            .enqueue(room, ops, cached.len(), WriteCompletion::Flushed(callback))?;
         if log.last.is_none() {
             log.first = first;
         }
@@ -605,10 +605,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             reached!("log.truncated");
             let op = Op::DeleteRange(
                 Family::RaftLog,
-                keys::log(inner.shard, first_gone),
-                keys::log(inner.shard, last.index + 1),
+                keys::log_entry_key(inner.shard, first_gone),
+                keys::log_entry_key(inner.shard, last.index + 1),
             );
-            inner.writer.enqueue(room, vec![op], 0, Completion::NotAwaited)?;
+            inner.writer.enqueue(room, vec![op], 0, WriteCompletion::NotAwaited)?;
             while log
                 .tail
                 .back()
@@ -643,11 +643,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             Op::Put(Family::RaftMeta, keys::last_purged_key(inner.shard), value),
             Op::DeleteRange(
                 Family::RaftLog,
-                keys::log(inner.shard, first),
-                keys::log(inner.shard, log_id.index + 1),
+                keys::log_entry_key(inner.shard, first),
+                keys::log_entry_key(inner.shard, log_id.index + 1),
             ),
         ];
-        inner.writer.enqueue(room, ops, 0, Completion::NotAwaited)?;
+        inner.writer.enqueue(room, ops, 0, WriteCompletion::NotAwaited)?;
         while log
             .tail
             .front()
@@ -800,7 +800,7 @@ mod tests {
         let disk = FaultyDisk::new(1);
         let (mut log, _) = open(&disk, 0);
         append(&mut log, entries(1, 0..4)).await.await.unwrap().unwrap();
-        let key = keys::log(ShardId(0), 2);
+        let key = keys::log_entry_key(ShardId(0), 2);
         let (mut log, _) = open(&disk, 0);
         let engine = &log.inner.engine;
         let mut wrong = engine
@@ -894,7 +894,7 @@ mod tests {
         drop(log);
         let engine = disk.open().unwrap();
         let mut batch = holdfast_storage::engine::Batch::default();
-        batch.delete(Family::RaftLog, keys::log(ShardId(0), 5));
+        batch.delete(Family::RaftLog, keys::log_entry_key(ShardId(0), 5));
         engine.write(batch).unwrap();
         drop(engine);
         let (mut log, _) = open(&disk, 0);

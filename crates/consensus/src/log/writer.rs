@@ -47,7 +47,7 @@ pub(crate) async fn wait_for_stall_end(engine: &dyn Engine) {
 }
 
 /// Where to report that a request is durable.
-pub(crate) enum Completion {
+pub(crate) enum WriteCompletion {
     /// No caller waits for this write, so it does not trigger a sync.
     NotAwaited,
     /// Reports to openraft that appended entries are durable.
@@ -56,29 +56,29 @@ pub(crate) enum Completion {
     Reply(oneshot::Sender<io::Result<()>>),
 }
 
-impl Completion {
+impl WriteCompletion {
     fn report(self, result: io::Result<()>) {
         match self {
-            Completion::NotAwaited => {}
-            Completion::Flushed(callback) => callback.io_completed(result),
+            WriteCompletion::NotAwaited => {}
+            WriteCompletion::Flushed(callback) => callback.io_completed(result),
             // The waiting task may have been dropped, so a failure to send is ignored.
-            Completion::Reply(sender) => drop(sender.send(result)),
+            WriteCompletion::Reply(sender) => drop(sender.send(result)),
         }
     }
 }
 
-struct Request {
+struct WriteRequest {
     ticket: u64,
     ops: Vec<Op>,
     entries: usize,
     bytes: usize,
-    done: Completion,
+    done: WriteCompletion,
     _room: OwnedSemaphorePermit,
 }
 
 /// The progress of the writer.
 #[derive(Debug, Clone)]
-struct Progress {
+struct WriterProgress {
     /// The number of the last request that is in the engine, synced or not.
     written: u64,
     failed: Option<String>,
@@ -95,11 +95,11 @@ pub(crate) struct QueuePermit {
 /// dropped.
 #[derive(Clone)]
 pub struct LogWriter {
-    queue: mpsc::UnboundedSender<Request>,
+    queue: mpsc::UnboundedSender<WriteRequest>,
     room: Arc<Semaphore>,
     room_max: usize,
     next_ticket: Arc<Mutex<u64>>,
-    progress: watch::Receiver<Progress>,
+    progress: watch::Receiver<WriterProgress>,
     busy_since: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -116,7 +116,7 @@ impl LogWriter {
         sync_bytes_max: usize,
     ) -> Self {
         let (queue, requests) = mpsc::unbounded_channel();
-        let (progress_sender, progress) = watch::channel(Progress {
+        let (progress_sender, progress) = watch::channel(WriterProgress {
             written: 0,
             failed: None,
         });
@@ -124,7 +124,7 @@ impl LogWriter {
             .saturating_mul(WAITING_BATCHES_MAX)
             .min(Semaphore::MAX_PERMITS);
         let busy_since = Arc::new(Mutex::new(None));
-        let task = Writer {
+        let task = WriterTask {
             engine,
             fatal: fatal.clone(),
             requests,
@@ -146,7 +146,7 @@ impl LogWriter {
     /// A writer that refuses every request. A replay uses it, because its entries are not written
     /// to a log.
     pub(crate) fn closed() -> Self {
-        let progress = Progress {
+        let progress = WriterProgress {
             written: 0,
             failed: None,
         };
@@ -179,11 +179,11 @@ impl LogWriter {
         room: QueuePermit,
         ops: Vec<Op>,
         entries: usize,
-        done: Completion,
+        done: WriteCompletion,
     ) -> io::Result<u64> {
         let mut next = self.next_ticket.lock();
         let ticket = *next;
-        let request = Request {
+        let request = WriteRequest {
             ticket,
             ops,
             entries,
@@ -212,11 +212,11 @@ impl LogWriter {
 
     /// Number of requests that are not written yet.
     pub(crate) fn pending_requests(&self) -> u64 {
-        self.last_ticket().saturating_sub(self.last_written_ticket())
+        self.last_enqueued_ticket().saturating_sub(self.last_written_ticket())
     }
 
     /// The ticket (queue sequence number) of the last request that was enqueued.
-    pub(crate) fn last_ticket(&self) -> u64 {
+    pub(crate) fn last_enqueued_ticket(&self) -> u64 {
         *self.next_ticket.lock() - 1
     }
 
@@ -266,16 +266,16 @@ impl std::fmt::Debug for LogWriter {
     }
 }
 
-struct Writer {
+struct WriterTask {
     engine: Arc<dyn Engine>,
     fatal: FatalSink,
-    requests: mpsc::UnboundedReceiver<Request>,
-    progress: watch::Sender<Progress>,
+    requests: mpsc::UnboundedReceiver<WriteRequest>,
+    progress: watch::Sender<WriterProgress>,
     busy_since: Arc<Mutex<Option<Instant>>>,
     sync_bytes_max: usize,
 }
 
-impl Writer {
+impl WriterTask {
     async fn run(mut self) {
         while let Some(first) = self.requests.recv().await {
             yield_to_others().await;
@@ -299,7 +299,7 @@ impl Writer {
     }
 
     /// Writes a group of requests. Syncs it if a caller waits for one of them.
-    async fn write_requests(&self, group: &mut [Request]) -> Result<(), String> {
+    async fn write_requests(&self, group: &mut [WriteRequest]) -> Result<(), String> {
         let entries: usize = group.iter().map(|request| request.entries).sum();
         let batch = Batch {
             ops: group
@@ -319,13 +319,13 @@ impl Writer {
         let (progress, ticket) = (self.progress.clone(), group.last().map_or(0, |last| last.ticket));
         let awaited = group
             .iter()
-            .any(|request| !matches!(request.done, Completion::NotAwaited));
-        let too_early: Vec<Completion> = group
+            .any(|request| !matches!(request.done, WriteCompletion::NotAwaited));
+        let too_early: Vec<WriteCompletion> = group
             .iter_mut()
             .filter(|request| {
-                matches!(request.done, Completion::Flushed(_)) && planted!("flush-reported-before-sync")
+                matches!(request.done, WriteCompletion::Flushed(_)) && planted!("flush-reported-before-sync")
             })
-            .map(|request| std::mem::replace(&mut request.done, Completion::NotAwaited))
+            .map(|request| std::mem::replace(&mut request.done, WriteCompletion::NotAwaited))
             .collect();
         let written = move || {
             progress.send_modify(|progress| progress.written = ticket);
@@ -358,7 +358,7 @@ impl Writer {
     }
 
     /// Answers all requests with the failure until there are no more callers.
-    async fn fail_requests(mut self, group: Vec<Request>, why: String) {
+    async fn fail_requests(mut self, group: Vec<WriteRequest>, why: String) {
         for request in group {
             request.done.report(Err(io::Error::other(why.clone())));
         }

@@ -37,7 +37,7 @@ use crate::members::quorum::{format_nodes, is_majority, members_heard_since};
 use crate::network::peers::Peers;
 use crate::network::stand_ins::LostMemberStandIn;
 use crate::runtime::{timeout, timeout_at};
-use crate::status::format_id;
+use crate::status::format_membership_id;
 use crate::type_config::LogId;
 
 /// The pause before openraft is asked again to end the change.
@@ -138,7 +138,7 @@ pub(crate) async fn end_joint_consensus(
         goal: goal.voters.clone(),
     });
     drop(raft.trigger().reset_backoff(lost.iter().copied()).await);
-    let ended = timeout_at(deadline, propose(raft, &goal, joint.log_id())).await;
+    let ended = timeout_at(deadline, propose_target_voters(raft, &goal, joint.log_id())).await;
     drop(standing);
     ended.unwrap_or_else(|_| {
         Err(MembershipError::Unknown {
@@ -168,7 +168,7 @@ async fn responsive_voters(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) 
 }
 
 /// Proposes the membership that remains after the change.
-async fn propose(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Result<String, MembershipError> {
+async fn propose_target_voters(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Result<String, MembershipError> {
     loop {
         let voters = ChangeMembers::ReplaceAllVoters(goal.voters.clone());
         let precondition = Precondition::LastMembershipLogId {
@@ -180,7 +180,7 @@ async fn propose(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Res
             .change_membership_if(voters, goal.is_back, [precondition])
             .await;
         match changed {
-            Ok(response) => return Ok(format_id(Some(&response.log_id))),
+            Ok(response) => return Ok(format_membership_id(Some(&response.log_id))),
             // openraft accepts the change only after a quorum has answered, the joint membership is
             // committed, and an entry of the current term is committed.
             Err(RaftError::APIError(

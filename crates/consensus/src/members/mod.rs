@@ -31,7 +31,7 @@ use crate::members::half_done::VoterEdit;
 use crate::members::quorum::{MissingMembers, QuorumError, format_nodes, is_majority};
 use crate::network::peers::Peers;
 use crate::runtime::{timeout, timeout_at};
-use crate::status::{SnapshotStep, format_id};
+use crate::status::{SnapshotStep, format_membership_id};
 use crate::type_config::{LogId, TypeConfig, log_id};
 
 /// How many entries a learner may be behind when it becomes a voter.
@@ -171,17 +171,17 @@ impl MembershipChange {
         let patience =
             quorum_timeout(&self.peers).min(self.deadline.saturating_duration_since(Instant::now()));
         let both = |holders: &BTreeSet<NodeId>| is_majority(&before, holders) && enough(holders);
-        match quorum::probe(&self.raft, &self.peers.fatal, patience, both).await {
+        match quorum::probe_with_empty_entry(&self.raft, &self.peers.fatal, patience, both).await {
             Ok(()) => Ok(()),
             Err(QuorumError::NotLeader(leader)) => Err(MembershipError::NotLeader { leader }),
             Err(QuorumError::Missing(missing)) => {
-                Err(quorum_at_risk(after, missing.restrict_to(&(&before | after))))
+                Err(quorum_at_risk_error(after, missing.restrict_to(&(&before | after))))
             }
         }
     }
 
-    fn current_id(&self) -> String {
-        format_id(self.metrics.membership_config.log_id().as_ref())
+    fn current_membership_id(&self) -> String {
+        format_membership_id(self.metrics.membership_config.log_id().as_ref())
     }
 
     fn is_voter(&self, id: NodeId) -> bool {
@@ -191,7 +191,7 @@ impl MembershipChange {
             .any(|voter| voter == id)
     }
 
-    fn node(&self, id: NodeId) -> Option<&PeerAddresses> {
+    fn member_addresses(&self, id: NodeId) -> Option<&PeerAddresses> {
         self.metrics.membership_config.get_node(&id)
     }
 
@@ -202,8 +202,8 @@ impl MembershipChange {
         addresses: PeerAddresses,
         replaced: Option<NodeId>,
     ) -> Result<String, MembershipError> {
-        match self.node(id) {
-            Some(known) if known.same_ports(&addresses) => return Ok(self.current_id()),
+        match self.member_addresses(id) {
+            Some(known) if known.same_ports(&addresses) => return Ok(self.current_membership_id()),
             Some(known) => {
                 return Err(MembershipError::Refused(format!(
                     "node {id} is already a member, at {}; a node id is never reused",
@@ -236,11 +236,11 @@ impl MembershipChange {
         id: NodeId,
         addresses: PeerAddresses,
     ) -> Result<String, MembershipError> {
-        let Some(known) = self.node(id).cloned() else {
+        let Some(known) = self.member_addresses(id).cloned() else {
             return Err(MembershipError::Refused(format!("node {id} is not a member")));
         };
         if known.same_ports(&addresses) {
-            return Ok(self.current_id());
+            return Ok(self.current_membership_id());
         }
         if known.peer != addresses.peer {
             self.check_address_free(&addresses.peer, None)?;
@@ -256,9 +256,9 @@ impl MembershipChange {
     /// Makes a learner a voter once it is close to the end of the log.
     pub(crate) async fn promote(self, id: NodeId) -> Result<String, MembershipError> {
         if self.is_voter(id) {
-            return Ok(self.current_id());
+            return Ok(self.current_membership_id());
         }
-        if self.node(id).is_none() {
+        if self.member_addresses(id).is_none() {
             return Err(MembershipError::Refused(format!(
                 "node {id} is not a member; add it as a learner first"
             )));
@@ -292,7 +292,7 @@ impl MembershipChange {
                 "node {old} is not a voter, so it cannot be replaced"
             )));
         }
-        if self.node(new).is_none() {
+        if self.member_addresses(new).is_none() {
             return Err(MembershipError::Refused(format!(
                 "node {new} is not a member; add it as a learner first"
             )));
@@ -373,7 +373,7 @@ impl MembershipChange {
             behind: Vec::new(),
         };
         let after = self.voters().into_iter().chain([id]).collect();
-        Err(quorum_at_risk(&after, missing))
+        Err(quorum_at_risk_error(&after, missing))
     }
 
     fn lag_entries(&self, id: NodeId) -> Result<u64, MembershipError> {
@@ -397,8 +397,8 @@ impl MembershipChange {
 
     /// Removes a member, voter or not.
     pub(crate) async fn remove(self, id: NodeId) -> Result<String, MembershipError> {
-        if self.node(id).is_none() {
-            return Ok(self.current_id());
+        if self.member_addresses(id).is_none() {
+            return Ok(self.current_membership_id());
         }
         if !self.is_voter(id) {
             return self
@@ -448,7 +448,7 @@ impl MembershipChange {
             }
             Ok(Err(join)) => return Err(unknown(join.to_string())),
             Ok(Ok(None)) => return Err(unknown("another request ended the change".into())),
-            Ok(Ok(Some(Ok(response)))) => return Ok(format_id(Some(&response.log_id))),
+            Ok(Ok(Some(Ok(response)))) => return Ok(format_membership_id(Some(&response.log_id))),
             Ok(Ok(Some(Err(error)))) => error,
         };
         let now = *self.raft.metrics().borrow_watched().membership_config.log_id();
@@ -457,8 +457,8 @@ impl MembershipChange {
             RaftError::APIError(ClientWriteError::PreconditionFailed(
                 PreconditionFailed::LastMembershipLogIdMismatch { actual, .. },
             )) => Err(MembershipError::Changed {
-                expected: self.expected.unwrap_or_else(|| format_id(before.as_ref())),
-                found: format_id(actual.as_ref()),
+                expected: self.expected.unwrap_or_else(|| format_membership_id(before.as_ref())),
+                found: format_membership_id(actual.as_ref()),
             }),
             // The membership has changed: either this change failed after its first (joint) entry,
             // or another change came first. The caller must read the membership to find out.
@@ -498,7 +498,7 @@ async fn wait_commit_in_own_term(raft: &Raft) {
 }
 
 /// The error for a change that would leave the voters without a quorum.
-fn quorum_at_risk(after: &BTreeSet<NodeId>, missing: MissingMembers) -> MembershipError {
+fn quorum_at_risk_error(after: &BTreeSet<NodeId>, missing: MissingMembers) -> MembershipError {
     reached!("membership.quorum-at-risk");
     let why = format!(
         "the voters would be {}, but {missing}. Voters can change only while a majority of them and every new voter \
@@ -544,9 +544,9 @@ fn check_expected_membership(
     expected: Option<&str>,
 ) -> Result<(), MembershipError> {
     let Some(expected) = expected else { return Ok(()) };
-    let found = format_id(metrics.membership_config.log_id().as_ref());
+    let found = format_membership_id(metrics.membership_config.log_id().as_ref());
     // Parse and reformat the ID before comparing, so that "03-1" equals "3-1".
-    if format_id(parse_membership_id(expected)?.as_ref()) == found {
+    if format_membership_id(parse_membership_id(expected)?.as_ref()) == found {
         return Ok(());
     }
     reached!("membership.not-as-expected");
@@ -617,7 +617,7 @@ async fn choose_successor(
     };
     let enough = |holders: &BTreeSet<NodeId>| !holders.is_disjoint(&wanted);
     let patience = quorum_timeout(peers).min(deadline.saturating_duration_since(Instant::now()) / 2);
-    let missing = match quorum::probe(raft, &peers.fatal, patience, enough).await {
+    let missing = match quorum::probe_with_empty_entry(raft, &peers.fatal, patience, enough).await {
         Ok(()) => MissingMembers::default(),
         Err(QuorumError::NotLeader(leader)) => return Err(MembershipError::NotLeader { leader }),
         Err(QuorumError::Missing(missing)) => missing,

@@ -2,9 +2,9 @@
 //!
 //! There are two checks. Health, status and metrics constantly ask whether a quorum answered
 //! *recently*, so that must be cheap: everything that proves a quorum updates `network::confirmed`.
-//! A voter change or a leadership transfer needs a quorum *now*: [`probe`] writes an empty entry
-//! and counts the members that store it. A heartbeat would not be enough, because a member whose
-//! log is far behind answers heartbeats but does not help to commit anything.
+//! A voter change or a leadership transfer needs a quorum *now*: [`probe_with_empty_entry`] writes
+//! an empty entry and counts the members that store it. A heartbeat would not be enough, because a
+//! member whose log is far behind answers heartbeats but does not help to commit anything.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -87,7 +87,7 @@ pub(crate) fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
 /// Writes an empty entry to the log and waits until the predicate `enough` is true for the set of
 /// members that have stored it. The set includes this node once it has stored the entry. Works on
 /// the leader only.
-pub(crate) async fn probe(
+pub(crate) async fn probe_with_empty_entry(
     raft: &Raft,
     fatal: &FatalSink,
     patience: Duration,

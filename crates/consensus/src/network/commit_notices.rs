@@ -38,7 +38,7 @@ pub(crate) struct CommitNotices {
 impl CommitNotices {
     /// Sends commit notifications without delay until the members know that the entry at `index` is
     /// committed.
-    pub(crate) fn send_undelayed_through(&self, index: u64) {
+    pub(crate) fn disable_delay_until_committed(&self, index: u64) {
         self.awaited.send_if_modified(|awaited| {
             let is_higher = index > *awaited;
             *awaited = index.max(*awaited);
@@ -48,7 +48,7 @@ impl CommitNotices {
 
     /// Delays the commit notifications among the requests for a member. `requests` are those after
     /// `first`.
-    pub(crate) fn delay<S: Stream<Item = Request>>(
+    pub(crate) fn coalesce<S: Stream<Item = Request>>(
         &self,
         first: &Request,
         requests: S,
@@ -84,7 +84,7 @@ impl<S: Stream<Item = Request> + Unpin> CoalescedRequests<S> {
     fn defer_notice(&mut self, notice: Request) {
         let due = match self.waiting.take() {
             Some(earlier) => earlier.due,
-            None => wait_until_due(self.awaited.clone(), self.announced).boxed(),
+            None => wait_until_notice_due(self.awaited.clone(), self.announced).boxed(),
         };
         self.waiting = Some(PendingNotice { notice, due });
     }
@@ -127,7 +127,7 @@ impl<S: Stream<Item = Request> + Unpin> Stream for CoalescedRequests<S> {
 
 /// Waits until a commit notification has waited long enough, or a read needs a higher index than
 /// `announced`.
-async fn wait_until_due(mut awaited: watch::Receiver<u64>, announced: u64) {
+async fn wait_until_notice_due(mut awaited: watch::Receiver<u64>, announced: u64) {
     let needed = awaited.wait_for(|awaited| *awaited > announced);
     if timeout(COMMIT_NOTICE_DELAY, needed).await.is_ok() {
         reached!("network.commit-sent-for-a-read");
@@ -166,7 +166,7 @@ mod tests {
     fn stream(notices: &CommitNotices) -> (mpsc::UnboundedSender<Request>, SentRequests) {
         let (raft, requests) = mpsc::unbounded();
         raft.unbounded_send(request(5, 5, 4)).unwrap();
-        (raft, notices.delay(&request(4, 5, 3), requests))
+        (raft, notices.coalesce(&request(4, 5, 3), requests))
     }
 
     /// The number of entries and the commit index of the request that is ready now.
@@ -210,9 +210,9 @@ mod tests {
     async fn only_a_notice_that_a_read_needs_is_sent_at_once() {
         let notices = CommitNotices::default();
         let (raft, mut sent) = stream(&notices);
-        notices.send_undelayed_through(3);
+        notices.disable_delay_until_committed(3);
         assert_eq!(ready_request(&mut sent), None);
-        notices.send_undelayed_through(4);
+        notices.disable_delay_until_committed(4);
         assert_eq!(ready_request(&mut sent), Some((0, 4)));
         raft.unbounded_send(request(5, 5, 5)).unwrap();
         assert_eq!(ready_request(&mut sent), None);
@@ -221,8 +221,8 @@ mod tests {
     #[tokio::test]
     async fn a_read_may_ask_before_the_notice_exists() {
         let notices = CommitNotices::default();
-        notices.send_undelayed_through(4);
-        notices.send_undelayed_through(2);
+        notices.disable_delay_until_committed(4);
+        notices.disable_delay_until_committed(2);
         let (_raft, mut sent) = stream(&notices);
         assert_eq!(ready_request(&mut sent), Some((0, 4)));
     }

@@ -18,16 +18,16 @@ use crate::config::ConsensusConfig;
 const BACKOFF_DOUBLINGS_MAX: u32 = 3;
 /// A term counts as short, and increases the backoff, if it ends within this many election timeouts
 /// after its backoff pause.
-const SHORT_TERM_ELECTION_TIMEOUTS: u32 = 4;
+const SHORT_TERM_LENGTH_IN_TIMEOUTS: u32 = 4;
 
 /// Whether this node may ask for pre-votes.
 pub(crate) struct ElectionBackoff {
     timeout: Duration,
-    newest: Mutex<Option<Term>>,
+    newest: Mutex<Option<TermBackoff>>,
 }
 
 #[derive(Clone, Copy)]
-struct Term {
+struct TermBackoff {
     number: u64,
     /// The number of short terms right before this one.
     streak: u32,
@@ -47,7 +47,7 @@ impl ElectionBackoff {
         let (mut newest, now) = (self.newest.lock(), Instant::now());
         let streak = match *newest {
             Some(last) if last.number >= number => return,
-            Some(last) if now < last.pause_end + self.timeout * SHORT_TERM_ELECTION_TIMEOUTS => {
+            Some(last) if now < last.pause_end + self.timeout * SHORT_TERM_LENGTH_IN_TIMEOUTS => {
                 (last.streak + 1).min(BACKOFF_DOUBLINGS_MAX)
             }
             _ => 0,
@@ -57,7 +57,7 @@ impl ElectionBackoff {
             0 => Duration::ZERO,
             _ => (self.timeout * (1 << streak)).mul_f64(rand::random_range(0.5..1.0)),
         };
-        *newest = Some(Term {
+        *newest = Some(TermBackoff {
             number,
             streak,
             pause_end: now + pause,

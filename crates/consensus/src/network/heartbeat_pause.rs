@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::config::ConsensusConfig;
 
 /// A leader pauses its heartbeats after this many lease periods without a quorum.
-const LEASES_BEFORE_PAUSE: u64 = 2;
+const LEASE_PERIODS_BEFORE_PAUSE: u64 = 2;
 /// Without a quorum, the leader alternates between pausing and sending heartbeats, each for this
 /// many leader lease periods. The followers' election timeouts expire within two such periods.
-const LEASES_PER_PAUSE: u64 = 3;
+const LEASE_PERIODS_PER_PAUSE: u64 = 3;
 
 /// The term in which this node leads, and when a quorum has last answered it.
 pub(crate) type QuorumContact = (u64, Option<Instant>);
@@ -53,9 +53,9 @@ impl HeartbeatPause {
     /// Whether the leader of `term` must send no heartbeat now.
     pub(crate) fn is_paused(&self, term: u64) -> bool {
         let (standing, intervals) = *self.unchanged.lock();
-        let overdue = (intervals / self.lease).checked_sub(LEASES_BEFORE_PAUSE);
+        let overdue = (intervals / self.lease).checked_sub(LEASE_PERIODS_BEFORE_PAUSE);
         let is_quiet = standing.is_some_and(|(leads_in, _)| leads_in == term)
-            && overdue.is_some_and(|leases| (leases / LEASES_PER_PAUSE).is_multiple_of(2));
+            && overdue.is_some_and(|leases| (leases / LEASE_PERIODS_PER_PAUSE).is_multiple_of(2));
         if is_quiet {
             reached!("network.leader-without-quorum-is-quiet");
         }

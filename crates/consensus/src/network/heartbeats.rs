@@ -39,7 +39,7 @@ impl Network {
         let matched = request.prev_log_id;
         let patience = Duration::from_millis(self.peers.config.heartbeat_interval_ms) * 3 / 4;
         let mut own = None;
-        if !self.is_overloaded() && !self.peers.quiet.is_paused(request.vote.leader_id.term) {
+        if !self.is_member_overloaded() && !self.peers.quiet.is_paused(request.vote.leader_id.term) {
             own = timeout(patience, self.spawn_heartbeat(request)).await.ok();
         }
         let late = self.heartbeats.0.lock().late.take();
@@ -60,7 +60,7 @@ impl Network {
     /// Whether a member in this region has not answered the last heartbeat yet. That member is
     /// probably short of CPU time, and more heartbeats would slow it further. The last heartbeat
     /// may have been lost, so the leader sends another after a third of the election timeout.
-    fn is_overloaded(&self) -> bool {
+    fn is_member_overloaded(&self) -> bool {
         let pause = Duration::from_millis(self.peers.config.election_timeout_ms_max) / 3;
         let unanswered = self.heartbeats.0.lock().unanswered;
         unanswered.is_some_and(|sent| sent.elapsed() < pause) && !self.peers.is_remote(self.target)

@@ -128,7 +128,7 @@ impl Network {
     ) -> Result<wire::peer_service_client::PeerServiceClient<tonic::transport::Channel>, RpcError> {
         self.peers
             .client(&self.address(), self.purpose)
-            .map_err(|status| self.error(&status))
+            .map_err(|status| self.rpc_error_from_status(&status))
     }
 
     /// Waits for an answer until the timeout.
@@ -140,7 +140,7 @@ impl Network {
     ) -> Result<T, RpcError> {
         match timeout(ttl, answer).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(self.error(&status)),
+            Ok(Err(status)) => Err(self.rpc_error_from_status(&status)),
             Err(_) => Err(self.timeout_error(action, ttl)),
         }
     }
@@ -154,7 +154,7 @@ impl Network {
         })
     }
 
-    fn error(&self, status: &Status) -> RpcError {
+    fn rpc_error_from_status(&self, status: &Status) -> RpcError {
         let message = format!("node {} at {}: {status}", self.target, self.address());
         match status.code() {
             Code::FailedPrecondition | Code::PermissionDenied | Code::Unauthenticated => {
@@ -220,7 +220,7 @@ impl Network {
             .call(RPCTypes::AppendEntries, ttl, client.append(request))
             .await?;
         self.peers.backoff_reset.note_answer(self.target);
-        let result = convert::append_reply_from_wire(reply).map_err(|status| self.error(&status))?;
+        let result = convert::append_reply_from_wire(reply).map_err(|status| self.rpc_error_from_status(&status))?;
         if let Ok(matched) = &result {
             self.note_matched(term, matched.as_ref());
         }
@@ -234,13 +234,13 @@ impl Network {
         unanswered: &Mutex<PendingRequests>,
     ) -> Result<Streaming<wire::AppendReply>, RpcError> {
         let client = self.peers.client(&self.address(), ChannelKind::Replication);
-        let mut client = client.map_err(|status| self.error(&status))?;
+        let mut client = client.map_err(|status| self.rpc_error_from_status(&status))?;
         let mut call = Box::pin(client.stream_append(requests));
         loop {
             if let Ok(answers) = timeout(self.stream_timeout(), &mut call).await {
                 return answers
                     .map(Response::into_inner)
-                    .map_err(|status| self.error(&status));
+                    .map_err(|status| self.rpc_error_from_status(&status));
             }
             self.check_timeout(unanswered)?;
         }
@@ -249,7 +249,7 @@ impl Network {
     /// Fails if a replication stream has waited too long for an answer. The next stream then gets a
     /// new connection, because this one is dead or has a backlog.
     fn check_timeout(&self, unanswered: &Mutex<PendingRequests>) -> Result<(), RpcError> {
-        let Some(limit) = unanswered.lock().expired_timeout() else {
+        let Some(limit) = unanswered.lock().exceeded_timeout() else {
             return Ok(());
         };
         reached!("network.replication-unanswered");
@@ -269,7 +269,7 @@ impl Network {
         }
         let term = first.vote.leader_id.term;
         let trace_parent = trace::entries_trace_parent(&first.entries);
-        let input = self.peers.commit_notices.delay(&first, input);
+        let input = self.peers.commit_notices.coalesce(&first, input);
         let input = futures::stream::iter([first]).chain(input);
         if let Some(stand_in) = self.peers.stand_ins.for_node(self.target) {
             return Ok(stand_in_replies::lost_member_replies(self.peers.clone(), stand_in, input).boxed());
@@ -284,7 +284,7 @@ impl Network {
         let requests = input.map(move |request| {
             note_commit_index(&peers, &request);
             let request = convert::append_to_wire(request, header.take());
-            let compresses = request.header.is_none() && peers.compresses_for(target);
+            let compresses = request.header.is_none() && peers.should_compress_for(target);
             let request = if compresses { request.compress() } else { request };
             sent.lock().note_sent(request.encoded_len());
             request
@@ -361,7 +361,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let request = convert::vote_request_to_wire(&rpc, self.header(ttl));
         let mut client = self.client()?;
         let reply = self.call(RPCTypes::Vote, ttl, client.vote(request)).await?;
-        convert::vote_reply_from_wire(reply).map_err(|status| self.error(&status))
+        convert::vote_reply_from_wire(reply).map_err(|status| self.rpc_error_from_status(&status))
     }
 
     async fn pre_vote(
@@ -379,7 +379,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         check()?;
         let reply = self.call(RPCTypes::Vote, ttl, client.pre_vote(request)).await?;
         check()?;
-        convert::vote_reply_from_wire(reply).map_err(|status| self.error(&status))
+        convert::vote_reply_from_wire(reply).map_err(|status| self.rpc_error_from_status(&status))
     }
 
     async fn full_snapshot(
@@ -415,14 +415,14 @@ impl RaftNetworkV2<TypeConfig> for Network {
             Some(Kind::Accepted(_)) => Ok(()),
             Some(Kind::VoteChanged(vote)) => Err(TransferLeaderError::VoteChanged {
                 expected: *req.from_leader(),
-                actual: convert::vote_from_wire(Some(vote)).map_err(|status| self.error(&status))?,
+                actual: convert::vote_from_wire(Some(vote)).map_err(|status| self.rpc_error_from_status(&status))?,
             }),
             Some(Kind::LogNotFlushed(actual)) => Err(TransferLeaderError::LogNotFlushed {
                 expected: req.last_log_id().copied(),
                 actual: actual.log_id.map(convert::log_id_from_wire),
             }),
             None => {
-                return Err(self.error(&Status::internal(
+                return Err(self.rpc_error_from_status(&Status::internal(
                     "a peer sent an answer that this release does not know",
                 )));
             }
@@ -476,7 +476,7 @@ impl ReplicationReplies {
                 Some((Ok(refused), None))
             }
             Ok(None) => None,
-            Err(status) => Some((Err(self.network.error(&status)), None)),
+            Err(status) => Some((Err(self.network.rpc_error_from_status(&status)), None)),
         }
     }
 }

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::apply::applied::Applied;
+use crate::apply::applied::AppliedState;
 use crate::config::{ConsensusConfig, PeerAddresses, PeerTls};
 use crate::disk::identity::DataDirectoryIds;
 use crate::disk::rollback_guard::RollbackGuard;
@@ -42,7 +42,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(600);
 /// The minimum time between two log messages about a member that rejects this node.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// The minimum time between two log messages about a member that cannot be sent a snapshot.
-const SNAPSHOT_LOG_INTERVAL: Duration = Duration::from_secs(600);
+const SNAPSHOT_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(600);
 
 /// When a failure of each member was last logged.
 pub(crate) struct LogThrottle {
@@ -88,7 +88,7 @@ pub(crate) enum ChannelKind {
 /// Everything needed to send messages to the members.
 pub(crate) struct Peers {
     pub(crate) config: Arc<ConsensusConfig>,
-    pub(crate) applied: Arc<Applied>,
+    pub(crate) applied: Arc<AppliedState>,
     pub(crate) directories: Arc<DataDirectoryIds>,
     pub(crate) rollback_guard: Arc<RollbackGuard>,
     pub(crate) backoff_reset: BackoffReset,
@@ -131,7 +131,7 @@ pub(crate) struct Peers {
 impl Peers {
     pub(crate) fn new(
         config: Arc<ConsensusConfig>,
-        applied: Arc<Applied>,
+        applied: Arc<AppliedState>,
         directories: Arc<DataDirectoryIds>,
         rollback_guard: Arc<RollbackGuard>,
         backoff_reset: BackoffReset,
@@ -159,7 +159,7 @@ impl Peers {
             relays_failed: Mutex::default(),
             channels: Mutex::new(BTreeMap::new()),
             refusal_log_throttle: LogThrottle::with_interval(REFUSAL_LOG_INTERVAL),
-            snapshot_log_throttle: LogThrottle::with_interval(SNAPSHOT_LOG_INTERVAL),
+            snapshot_log_throttle: LogThrottle::with_interval(SNAPSHOT_FAILURE_LOG_INTERVAL),
         }
     }
 
@@ -187,7 +187,7 @@ impl Peers {
                 .map_or_else(Bytes::new, |directory| Bytes::copy_from_slice(&directory)),
             held: Vec::new(),
             acknowledged: None,
-            founders: self.directories.wire_founders(),
+            founders: self.directories.founders_to_wire(),
         };
         self.rollback_guard.add_positions_to(to, &mut header);
         header
@@ -220,7 +220,7 @@ impl Peers {
     }
 
     /// Whether entries and rows for a node are compressed.
-    pub(crate) fn compresses_for(&self, node: NodeId) -> bool {
+    pub(crate) fn should_compress_for(&self, node: NodeId) -> bool {
         self.config.compresses_between_regions && self.is_remote(node)
     }
 

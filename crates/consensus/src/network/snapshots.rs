@@ -55,10 +55,10 @@ impl Network {
                 self.peers.deliveries.note_failure(self.target);
                 return Err(closed.into());
             }
-            reply = Box::pin(self.deliver_from_nearest(&vote, &snapshot.meta, view)) => reply,
+            reply = Box::pin(self.relay_or_send_snapshot(&vote, &snapshot.meta, view)) => reply,
         };
         let reply = reply.map_err(|status| {
-            let error = self.error(&status);
+            let error = self.rpc_error_from_status(&status);
             // If the transfer had begun, its start was logged, so its failure is logged regardless
             // of the throttle.
             let had_begun = self.peers.deliveries.note_failure(self.target);
@@ -79,7 +79,7 @@ impl Network {
         self.peers.deliveries.note_installed(self.target);
         self.peers.relays_failed.lock().remove(&self.target);
         let vote = match reply {
-            Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.error(&status))?,
+            Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.rpc_error_from_status(&status))?,
             // The answer was lost, so assume this leader's vote. If the member had voted in a later
             // term, it would not have installed this leader's snapshot.
             None => vote,
@@ -89,7 +89,7 @@ impl Network {
 
     /// Relays the snapshot through a member near the receiver if possible, and otherwise sends it
     /// directly.
-    async fn deliver_from_nearest(
+    async fn relay_or_send_snapshot(
         &self,
         vote: &Vote,
         meta: &SnapshotMeta,
@@ -97,10 +97,10 @@ impl Network {
     ) -> Result<Option<wire::SnapshotReply>, Status> {
         if let Some(sender) = self.nearby_relay_node() {
             // Check that the receiver is up before involving another member.
-            self.offer(None).await?;
+            self.offer_snapshot(None).await?;
             let last = meta.last_log_id.map_or(0, |id| id.index);
             self.peers.deliveries.note_start(self.target, last);
-            match self.relay(sender, vote, last).await {
+            match self.request_snapshot_relay(sender, vote, last).await {
                 Ok(reply) => return Ok(Some(reply)),
                 Err(status) if status.code() == Code::ResourceExhausted => return Err(status),
                 Err(status) => {
@@ -130,7 +130,7 @@ impl Network {
             last_index: last,
             disk_bytes: outgoing.disk_bytes(),
         };
-        let mut answer = Ok(self.offer(Some(offer)).await?);
+        let mut answer = Ok(self.offer_snapshot(Some(offer)).await?);
         self.peers.deliveries.note_start(self.target, last);
         let began = Instant::now();
         let (mut rows_sent, mut advanced_at) = (0, began);
@@ -138,7 +138,7 @@ impl Network {
             let failure = match answer {
                 Ok(answer) if answer.applied_next > last && rows_sent > 0 => return Ok(None),
                 Ok(answer) => {
-                    let start = start_chunk(self.header(Duration::ZERO), vote, meta, answer.last_row);
+                    let start = snapshot_start_message(self.header(Duration::ZERO), vote, meta, answer.last_row);
                     let failure = match Box::pin(self.send_attempt(outgoing.begin_attempt(start), last)).await
                     {
                         Ok(reply) => return Ok(reply),
@@ -160,7 +160,7 @@ impl Network {
                 return Err(failure);
             }
             tokio::time::sleep(RETRY_PAUSE).await;
-            answer = self.offer(Some(offer)).await;
+            answer = self.offer_snapshot(Some(offer)).await;
         }
     }
 
@@ -177,7 +177,7 @@ impl Network {
 
     /// Offers a snapshot to the member, and fails if it cannot receive one now. The check is needed
     /// because openraft keeps trying to send snapshots even to a member that is down.
-    async fn offer(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
+    async fn offer_snapshot(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
         // A node whose state differs from another voter's sends no snapshot: a member with a copy
         // of that state would count as confirming it.
         if self.peers.applied.suspicion.is_disputed() {
@@ -394,7 +394,7 @@ impl SnapshotSendStream {
             part: Some(part),
             ..Default::default()
         };
-        match self.peers.compresses_for(self.target) {
+        match self.peers.should_compress_for(self.target) {
             true => Some((chunk.compress(), self)),
             false => Some((chunk, self)),
         }
@@ -441,7 +441,7 @@ impl InstallProgress {
     }
 }
 
-fn start_chunk(
+fn snapshot_start_message(
     header: wire::PeerHeader,
     vote: &Vote,
     meta: &SnapshotMeta,

@@ -13,13 +13,13 @@ use holdfast_markers::planted;
 use tokio::time::Instant;
 
 /// The assumed link speed. On a slower link, the first attempt may time out.
-const LINK_BYTES_PER_SECOND: u32 = 50_000;
+const ASSUMED_LINK_BYTES_PER_SECOND: u32 = 50_000;
 /// The maximum factor by which timeouts can raise the allowed transfer time. A link that needs more
 /// would be saturated by heartbeats alone.
 const TRANSFER_TIME_FACTOR_MAX: u32 = 16;
 /// Only requests of at least this size adjust the timeout, because smaller ones say nothing about
 /// the speed of a link.
-const SAMPLE_BYTES_MIN: usize = 16 << 10;
+const SPEED_SAMPLE_BYTES_MIN: usize = 16 << 10;
 
 /// The factor by which the allowed transfer time to one member is multiplied. It outlives each
 /// replication stream.
@@ -63,7 +63,7 @@ impl PendingRequests {
 
     pub(super) fn note_answer(&mut self) {
         let bytes = self.bytes.pop_front().unwrap_or(0);
-        if bytes >= SAMPLE_BYTES_MIN && self.since.elapsed() < transfer_time(bytes) {
+        if bytes >= SPEED_SAMPLE_BYTES_MIN && self.since.elapsed() < transfer_time(bytes) {
             self.slowness.0.store(1, Ordering::Relaxed);
         }
         self.since = Instant::now();
@@ -75,14 +75,14 @@ impl PendingRequests {
 
     /// If the stream has timed out, returns the timeout that was exceeded. If a large request was
     /// pending, this also allows more transfer time for later requests.
-    pub(super) fn expired_timeout(&self) -> Option<Duration> {
+    pub(super) fn exceeded_timeout(&self) -> Option<Duration> {
         let bytes = self.bytes.iter().copied().max().unwrap_or(0);
         let slowness = self.slowness.0.load(Ordering::Relaxed);
         let limit = self.ttl + transfer_time(bytes) * slowness;
         if self.since.elapsed() < limit {
             return None;
         }
-        if bytes >= SAMPLE_BYTES_MIN {
+        if bytes >= SPEED_SAMPLE_BYTES_MIN {
             self.slowness
                 .0
                 .store(TRANSFER_TIME_FACTOR_MAX.min(2 * slowness), Ordering::Relaxed);
@@ -92,10 +92,10 @@ impl PendingRequests {
 }
 
 fn transfer_time(bytes: usize) -> Duration {
-    if bytes < SAMPLE_BYTES_MIN || planted!("append-times-out-on-slow-link") {
+    if bytes < SPEED_SAMPLE_BYTES_MIN || planted!("append-times-out-on-slow-link") {
         return Duration::ZERO;
     }
-    Duration::from_secs(bytes as u64) / LINK_BYTES_PER_SECOND
+    Duration::from_secs(bytes as u64) / ASSUMED_LINK_BYTES_PER_SECOND
 }
 
 #[cfg(all(test, not(madsim)))]
@@ -120,7 +120,7 @@ mod tests {
             let mut stream = PendingRequests::new(Duration::from_secs(1), slowness.clone());
             stream.note_sent(bytes);
             tokio::time::sleep(Duration::from_secs(takes_s)).await;
-            assert_eq!(stream.expired_timeout(), limit_s.map(Duration::from_secs));
+            assert_eq!(stream.exceeded_timeout(), limit_s.map(Duration::from_secs));
             if limit_s.is_none() {
                 stream.note_answer();
             }

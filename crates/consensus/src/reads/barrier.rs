@@ -35,7 +35,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::apply::Raft;
-use crate::apply::applied::Applied;
+use crate::apply::applied::AppliedState;
 use crate::config::ConsensusConfig;
 use crate::error::BarrierError;
 use crate::group_parts::GroupParts;
@@ -47,7 +47,7 @@ use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::LeaderError;
 use crate::reads::own_rounds::LocalReadRounds;
 use crate::reads::pace::RoundPacer;
-use crate::runtime::{SharedQueue, stopped, timeout, timeout_at, yield_to_others};
+use crate::runtime::{SharedQueue, wait_until_stopping, timeout, timeout_at, yield_to_others};
 use crate::status::ReadPoint;
 use crate::trace;
 
@@ -76,7 +76,7 @@ impl WaitingReaders {
         self.0.iter().map(|reader| reader.deadline).max()
     }
 
-    fn serve(self, result: &Result<ReadPoint, BarrierError>) {
+    fn reply_to_all(self, result: &Result<ReadPoint, BarrierError>) {
         for reader in self.0 {
             // A reader that gave up meanwhile needs no answer.
             drop(reader.reply.send(result.clone()));
@@ -125,7 +125,7 @@ impl RoundHistory {
 #[derive(Clone)]
 pub(crate) struct Barrier {
     queue: mpsc::UnboundedSender<Reader>,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
     points: Arc<Mutex<RoundHistory>>,
     /// How long a reader waits for its read index to be applied before it requests a new one.
     ask_again: Duration,
@@ -184,9 +184,9 @@ impl Barrier {
             };
             tokio::select! {
                 biased;
-                () = self.applied.wait(point.index) => return Ok(point),
+                () = self.applied.wait_applied(point.index) => return Ok(point),
                 // A stopping node applies nothing more, so the wait would never end.
-                () = stopped(self.stopping.clone()) => return Err(BarrierError::Stopped),
+                () = wait_until_stopping(self.stopping.clone()) => return Err(BarrierError::Stopped),
                 // Until a new leader has committed an entry of its own, it returns the index of its
                 // last entry. If the leader fails, that entry may never be committed, and the next
                 // leader returns a lower index. The lower index is sufficient, because its round
@@ -296,18 +296,18 @@ impl ReadRoundRunner {
                     }
                     was_shared = readers.len() > 1;
                     began = Instant::now();
-                    running.push(self.serve(WaitingReaders(readers)));
+                    running.push(self.run_round_and_reply(WaitingReaders(readers)));
                 }
             }
         }
     }
 
-    async fn serve(&self, mut readers: WaitingReaders) {
+    async fn run_round_and_reply(&self, mut readers: WaitingReaders) {
         // Also end the round when the node stops. Otherwise, with no leader, it would retry until
         // its readers give up.
         let result = tokio::select! {
             biased;
-            () = stopped(self.stopping.clone()) => {
+            () = wait_until_stopping(self.stopping.clone()) => {
                 reached!("barrier.stopped");
                 Err(BarrierError::Stopped)
             }
@@ -316,7 +316,7 @@ impl ReadRoundRunner {
         if planted!("round-answers-later-readers") {
             readers.0.extend(self.waiting.take_waiting());
         }
-        readers.serve(&result);
+        readers.reply_to_all(&result);
     }
 
     /// Runs one round, and retries it until it succeeds or the last of its readers has given up.
@@ -528,9 +528,9 @@ mod tests {
     use super::*;
 
     /// A node's barrier whose rounds return these indexes in turn.
-    fn barrier_with_indexes(indexes: Vec<u64>) -> (Barrier, Arc<Applied>, watch::Sender<bool>) {
+    fn barrier_with_indexes(indexes: Vec<u64>) -> (Barrier, Arc<AppliedState>, watch::Sender<bool>) {
         let (queue, mut waiting) = mpsc::unbounded_channel::<Reader>();
-        let applied = Applied::empty();
+        let applied = AppliedState::empty();
         let reached = applied.clone();
         tokio::spawn(async move {
             let first = indexes.first().copied();

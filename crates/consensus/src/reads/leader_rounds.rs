@@ -31,7 +31,7 @@ use crate::group_parts::GroupParts;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
-use crate::runtime::{SharedQueue, stopped, timeout};
+use crate::runtime::{SharedQueue, wait_until_stopping, timeout};
 use crate::type_config::{LogId, StoredMembership};
 
 /// Number of ReadIndex rounds that run at once. With only one, all readers would be served together
@@ -118,7 +118,7 @@ impl QuorumRounds {
 
     /// Runs one round after another, each for all readers that wait when it begins.
     async fn serve(mut self, waiting: SharedQueue<LeaderReply>, stopping: watch::Receiver<bool>) {
-        let mut stopped = std::pin::pin!(stopped(stopping));
+        let mut stopped = std::pin::pin!(wait_until_stopping(stopping));
         loop {
             let readers = tokio::select! {
                 biased;
@@ -135,7 +135,7 @@ impl QuorumRounds {
             if readers.len() > 1 {
                 reached!("barrier.round-shared");
             }
-            let result = self.run().await;
+            let result = self.run_round().await;
             if planted!("round-answers-later-readers") {
                 readers.extend(waiting.take_waiting());
             }
@@ -147,18 +147,18 @@ impl QuorumRounds {
     }
 
     /// Runs one round. Returns the index that reads which began before this call must wait for.
-    async fn run(&mut self) -> Result<LogId, LeaderError> {
+    async fn run_round(&mut self) -> Result<LogId, LeaderError> {
         let standing = self.core.leader_state().await;
         if let Err(LeaderError::NotLeader(_)) = standing {
             self.membership = None;
             self.voters.clear();
         }
         let standing = standing?;
-        self.confirm(&standing).await.map(|()| standing.read)
+        self.confirm_leadership(&standing).await.map(|()| standing.read)
     }
 
     /// Waits until a quorum confirms that no later leader was elected before this call.
-    pub(super) async fn confirm(&mut self, standing: &LeaderState) -> Result<(), LeaderError> {
+    pub(super) async fn confirm_leadership(&mut self, standing: &LeaderState) -> Result<(), LeaderError> {
         self.number += 1;
         self.update_voters(&standing.membership);
 

@@ -114,15 +114,15 @@ impl LeaderState {
     }
 
     pub(super) fn is_quorum(&self, nodes: &[NodeId]) -> bool {
-        self.is_quorum_of(|id| nodes.contains(id))
+        self.is_quorum_where(|id| nodes.contains(id))
     }
 
     /// Whether the voters other than `nodes` are enough for a quorum.
     pub(super) fn has_quorum_without(&self, nodes: &[NodeId]) -> bool {
-        self.is_quorum_of(|id| !nodes.contains(id))
+        self.is_quorum_where(|id| !nodes.contains(id))
     }
 
-    fn is_quorum_of(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
+    fn is_quorum_where(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
         let configs = self.membership.get_joint_config();
         configs.iter().all(|config| {
             let counted = config.iter().filter(|id| counts(id)).count();

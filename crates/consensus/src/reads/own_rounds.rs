@@ -69,7 +69,7 @@ impl LocalReadRounds {
         let applied = self.peers.applied.next_index().saturating_sub(1);
         let idle = self.idle.lock().pop();
         let mut rounds = idle.unwrap_or_else(|| QuorumRounds::new(self.core.clone(), self.peers.clone()));
-        let confirmed = rounds.confirm(&standing).await;
+        let confirmed = rounds.confirm_leadership(&standing).await;
         let mut idle = self.idle.lock();
         idle.truncate(CONCURRENT_READ_ROUNDS - 1);
         idle.push(rounds);

@@ -57,8 +57,8 @@ impl AmendableState {
         let mut amending = AmendableState { engine, machine };
         loop {
             let (from, to) = (
-                keys::log(shard, amending.position().index + 1),
-                keys::log(shard, u64::MAX),
+                keys::log_entry_key(shard, amending.position().index + 1),
+                keys::log_entry_key(shard, u64::MAX),
             );
             let view = amending.engine.view();
             let rows = view.scan(

@@ -11,7 +11,7 @@ use holdfast_machine::Body;
 use holdfast_storage::command;
 use holdfast_types::Millis;
 
-use crate::apply::applied::Applied;
+use crate::apply::applied::AppliedState;
 use crate::disk::entry;
 use crate::log::store::LogStore;
 use crate::status::LogPosition;
@@ -24,7 +24,7 @@ const BYTES_PER_YIELD: usize = 1 << 20;
 #[derive(Clone)]
 pub struct AppliedLog {
     log: LogStore,
-    applied: Arc<Applied>,
+    applied: Arc<AppliedState>,
 }
 
 /// Successive entries of a log, at least one.
@@ -34,7 +34,7 @@ pub struct LogPart {
 }
 
 impl AppliedLog {
-    pub(crate) fn new(log: LogStore, applied: Arc<Applied>) -> Self {
+    pub(crate) fn new(log: LogStore, applied: Arc<AppliedState>) -> Self {
         AppliedLog { log, applied }
     }
 
@@ -47,7 +47,7 @@ impl AppliedLog {
     /// If the log cannot be read. The node then stops.
     pub async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Option<LogPart>> {
         let end = self.applied.next_index();
-        if !self.applied.is_trusted() || !self.applied.doubts.is_start_confirmed() {
+        if !self.applied.is_trusted() || !self.applied.doubts.is_startup_state_confirmed() {
             return Ok(None);
         }
         let purged = self.log.last_purged();
@@ -185,7 +185,7 @@ mod tests {
         let large = EncodedCommand(Bytes::from(vec![0; BYTES_PER_YIELD]));
         let entry = |index| LogEntry::new(log_id(1, index), Payload::Normal(large.clone()));
         log.append((0..6).map(entry), IOFlushed::noop()).await.unwrap();
-        let applied = Applied::empty();
+        let applied = AppliedState::empty();
         applied.advance_to(5);
         let reader = AppliedLog::new(log, applied);
         let asked = 2 * BYTES_PER_YIELD;
@@ -203,7 +203,7 @@ mod tests {
         let mut log = LogStore::open(engine, writer, ShardId(0), 1 << 20).unwrap();
         let entry = |index| LogEntry::new(log_id(1 + index / 4, index), Payload::Blank);
         log.append((0..10).map(entry), IOFlushed::noop()).await.unwrap();
-        let applied = Applied::empty();
+        let applied = AppliedState::empty();
         let reader = AppliedLog::new(log.clone(), applied.clone());
         assert!(reader.read(0, 1_000).await.unwrap().is_none());
 

@@ -30,8 +30,8 @@ use prost::Message;
 use uuid::Uuid;
 
 use crate::apply::applied::StoredState;
-use crate::disk::codec::{self, Identity};
-use crate::disk::identity::FORMAT_UNFINISHED;
+use crate::disk::codec::{self, DirectoryIdentity};
+use crate::disk::identity::FORMAT_UNFINISHED_RESTORE;
 use crate::disk::keys;
 use crate::restore::amend::{self, AmendableState};
 use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, full_row_key, parse_full_row_key};
@@ -39,13 +39,13 @@ use crate::restore::new_cluster::NewCluster;
 use crate::restore::state_export::{ChunkContent, DamagedChunk, rows_from_wire};
 use crate::snapshot::staging::{self, NotEnoughDiskSpace, Stager};
 use crate::snapshot::stream::ChunkVerifier;
-use crate::snapshot::{ChunkedRowScan, Progress};
+use crate::snapshot::{ChunkedRowScan, IncomingSnapshotProgress};
 use crate::status::LogPosition;
 use crate::type_config::{StoredMembership, log_id};
 
 /// Verification saves its progress each time the number of verified bytes has grown by `1 /
-/// PROGRESS_INTERVAL_DIVISOR`.
-const PROGRESS_INTERVAL_DIVISOR: u64 = 100;
+/// PROGRESS_SAVE_GROWTH_DIVISOR`.
+const PROGRESS_SAVE_GROWTH_DIVISOR: u64 = 100;
 
 /// Why a state was not restored. The directory can be used for another attempt, except if it
 /// belongs to a node.
@@ -242,7 +242,7 @@ impl BackupRestore {
         }
         match ChunkContent::of(chunk)? {
             ChunkContent::Rows(chunk) => {
-                let family = loading.checks.rows(&chunk).map_err(DamagedChunk::from)?;
+                let family = loading.checks.verify_rows(&chunk).map_err(DamagedChunk::from)?;
                 let mut rows = rows_from_wire(chunk);
                 if let Some((last_family, last_key)) = &loading.after {
                     rows.retain(|(key, _)| (family, key) > (*last_family, last_key));
@@ -253,7 +253,7 @@ impl BackupRestore {
                 // The end message has a digest of all chunks. A resumed restore skips some chunks,
                 // so it can compare only the row count, which `finish` does.
                 if loading.after.is_none() {
-                    loading.checks.end(&end).map_err(DamagedChunk::from)?;
+                    loading.checks.verify_end(&end).map_err(DamagedChunk::from)?;
                 }
                 (self.mark.rows, loading.has_ended) = (end.rows, true);
             }
@@ -270,7 +270,7 @@ impl BackupRestore {
                 return Err(DamagedChunk::missing_end_chunk().into());
             }
             let tables = loading.stager.finish().await?;
-            staging::replace_state(&*engine, tables, &Progress::default()).await?;
+            staging::replace_state(&*engine, tables, &IncomingSnapshotProgress::default()).await?;
             self.mark.store(&*engine, shard)?;
             engine.sync().await?;
         }
@@ -313,7 +313,7 @@ impl BackupRestore {
         let mut marked_bytes = bookmark.bytes();
         while let Some((family, rows)) = walk.next_chunk()? {
             bookmark.add(family, &rows);
-            if bookmark.bytes() - marked_bytes > marked_bytes / PROGRESS_INTERVAL_DIVISOR {
+            if bookmark.bytes() - marked_bytes > marked_bytes / PROGRESS_SAVE_GROWTH_DIVISOR {
                 marked_bytes = bookmark.bytes();
                 self.mark.read_back = bookmark.stored();
                 self.mark.store(&*self.engine, self.shard)?;
@@ -413,7 +413,7 @@ impl RestoredBackupState {
         );
         batch.put(
             Family::Meta,
-            keys::membership(self.shard),
+            keys::membership_key(self.shard),
             codec::encode(&membership),
         );
         batch.put(
@@ -428,25 +428,25 @@ impl RestoredBackupState {
 
 /// The batch that marks the directory as unfinished, so that no node starts with it.
 pub(super) fn mark_unfinished_batch() -> Batch {
-    let unfinished = Identity {
+    let unfinished = DirectoryIdentity {
         cluster_id: [0; 16],
         node_id: 0,
         directory: [0; 16],
-        format: FORMAT_UNFINISHED,
+        format: FORMAT_UNFINISHED_RESTORE,
     };
     let mut batch = Batch::default();
-    batch.put(Family::RaftMeta, keys::identity(), codec::encode(&unfinished));
+    batch.put(Family::RaftMeta, keys::identity_key(), codec::encode(&unfinished));
     batch
 }
 
 /// Returns an error if the directory belongs to a node.
 pub(super) fn check_directory_unused(engine: &dyn Engine) -> Result<(), RestoreError> {
-    let Some(stored) = engine.view().get(Family::RaftMeta, &keys::identity())? else {
+    let Some(stored) = engine.view().get(Family::RaftMeta, &keys::identity_key())? else {
         return Ok(());
     };
-    let identity: Identity =
+    let identity: DirectoryIdentity =
         codec::decode(&stored).map_err(|error| RestoreError::Unreadable(io::Error::other(error)))?;
-    if identity.format == FORMAT_UNFINISHED {
+    if identity.format == FORMAT_UNFINISHED_RESTORE {
         return Ok(());
     }
     Err(RestoreError::InUse {
@@ -465,7 +465,7 @@ mod tests {
     use super::*;
     use crate::ExportVerifier;
     use crate::snapshot::CHUNK_BYTES;
-    use crate::snapshot::stream::Chunks;
+    use crate::snapshot::stream::SnapshotChunks;
 
     const SHARD: ShardId = ShardId(0);
 
@@ -521,7 +521,7 @@ mod tests {
 
     /// Adds the state in this engine, and returns its summary.
     async fn add_all_chunks(from: &dyn Engine, restoration: &mut BackupRestore) -> RowsSummary {
-        let mut chunks = Chunks::without_start(ChunkedRowScan::new(from.view(), SHARD));
+        let mut chunks = SnapshotChunks::without_start_message(ChunkedRowScan::new(from.view(), SHARD));
         let mut checks = ExportVerifier::default();
         while let Some(part) = chunks.next_chunk().unwrap() {
             let chunk = wire::SnapshotChunk {

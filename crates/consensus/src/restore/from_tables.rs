@@ -16,7 +16,7 @@ use crate::restore::new_cluster::NewCluster;
 use crate::status::LogPosition;
 
 /// The log position of the loaded state. No log contains this entry, so new members get a snapshot.
-const LOADED_POSITION: LogPosition = LogPosition {
+const BULK_LOAD_LOG_POSITION: LogPosition = LogPosition {
     term: 1,
     index: bootstrap::BULK_LOAD_LOG_INDEX,
 };
@@ -38,7 +38,7 @@ impl LoadTarget {
         let noted = RestoreProgressRow::read(&*engine, shard)?
             .map(|mark| mark.load)
             .filter(|load| !load.is_empty());
-        if noted.is_none() && engine.view().get(Family::RaftMeta, &keys::identity())?.is_some() {
+        if noted.is_none() && engine.view().get(Family::RaftMeta, &keys::identity_key())?.is_some() {
             return Err(RestoreError::Unfinished("restore"));
         }
         Ok((LoadTarget { engine, shard }, noted))
@@ -61,7 +61,7 @@ impl LoadTarget {
     pub async fn bootstrap(&self, mut state: State, cluster: &NewCluster) -> Result<(), EngineError> {
         // Bulk-loaded rows have no change events. So the change log must start after them, or a
         // consumer would assume that it covers every account.
-        state.change_floor = LOADED_POSITION.index + 1;
+        state.change_floor = BULK_LOAD_LOG_POSITION.index + 1;
         let mut batch = Batch::default();
         batch.put(Family::Meta, layout::state_key(self.shard), state.encode());
         self.engine.write(batch)?;
@@ -71,6 +71,6 @@ impl LoadTarget {
             state,
             replayed: None,
         };
-        loaded.bootstrap(cluster, LOADED_POSITION).await
+        loaded.bootstrap(cluster, BULK_LOAD_LOG_POSITION).await
     }
 }

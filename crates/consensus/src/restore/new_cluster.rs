@@ -11,7 +11,7 @@ use holdfast_types::{ClusterId, Family, NodeId, RowKind, ShardId};
 use uuid::Uuid;
 
 use crate::config::PeerAddresses;
-use crate::disk::codec::{self, Identity};
+use crate::disk::codec::{self, DirectoryIdentity};
 use crate::disk::identity::FORMAT;
 use crate::disk::keys;
 use crate::type_config::{Membership, Vote};
@@ -34,7 +34,7 @@ impl NewCluster {
     /// `term` must be later than all terms in the directory. The member remembers a vote for itself
     /// in that term, like a candidate that was stopped before it was elected.
     pub(crate) fn assign_directory(&self, batch: &mut Batch, shard: ShardId, term: u64) {
-        let identity = Identity {
+        let identity = DirectoryIdentity {
             cluster_id: *self.cluster_id.0.as_bytes(),
             node_id: self.node_id,
             directory: *Uuid::now_v7().as_bytes(),
@@ -45,8 +45,8 @@ impl NewCluster {
         // Delete the record of the last erasure compaction, because the new cluster runs its own.
         batch.delete(Family::RaftMeta, RowKind::Cleaned.prefix(shard).to_vec());
         let vote = Vote::new(term, self.node_id);
-        batch.put(Family::RaftMeta, keys::vote(shard), codec::encode(&vote));
-        batch.put(Family::RaftMeta, keys::identity(), codec::encode(&identity));
+        batch.put(Family::RaftMeta, keys::vote_key(shard), codec::encode(&vote));
+        batch.put(Family::RaftMeta, keys::identity_key(), codec::encode(&identity));
     }
 
     /// The membership with only this member.

@@ -27,12 +27,12 @@ use uuid::Uuid;
 
 use crate::apply::applied::StoredState;
 use crate::config::PeerAddresses;
-use crate::disk::codec::{self, Identity};
+use crate::disk::codec::{self, DirectoryIdentity};
 use crate::disk::identity::FORMAT;
 use crate::disk::rollback_guard::RollbackGuard;
 use crate::disk::{entry, keys};
 use crate::restore::new_cluster::NewCluster;
-use crate::snapshot::{Progress, install};
+use crate::snapshot::{IncomingSnapshotProgress, install};
 use crate::status::LogPosition;
 use crate::type_config::{EncodedCommand, LogEntry, LogId, Membership, Payload, Vote, log_id};
 
@@ -72,13 +72,13 @@ impl Survivor {
     /// # Errors
     /// If the directory is damaged, or has never belonged to a working cluster.
     pub async fn read(engine: &Arc<dyn Engine>, shard: ShardId) -> io::Result<Self> {
-        install::finish_install(engine, shard, &Progress::default()).await?;
+        install::finish_install(engine, shard, &IncomingSnapshotProgress::default()).await?;
         let view = engine.view();
         let identity = view
-            .get(Family::RaftMeta, &keys::identity())
+            .get(Family::RaftMeta, &keys::identity_key())
             .map_err(io::Error::other)?
             .ok_or_else(|| io::Error::other("it does not belong to a node"))?;
-        let identity: Identity = codec::decode(&identity).map_err(io::Error::other)?;
+        let identity: DirectoryIdentity = codec::decode(&identity).map_err(io::Error::other)?;
         if identity.format != FORMAT {
             return Err(io::Error::other(
                 "its restore was not completed, or a newer release wrote it",
@@ -90,7 +90,7 @@ impl Survivor {
         let others = others.map(|(id, addresses)| FormerMember {
             id: *id,
             addresses: addresses.clone(),
-            held: guard.index_held_by(*id),
+            held: guard.last_index_stored_by(*id),
         });
         let voter_sets = log.membership.get_joint_config().iter();
         Ok(Survivor {
@@ -113,8 +113,8 @@ pub fn stored_entries(
     shard: ShardId,
     from: u64,
 ) -> impl Iterator<Item = Result<Bytes, EngineError>> {
-    let (from, to) = (keys::log(shard, from), keys::log(shard, u64::MAX));
-    rows(view, Family::RaftLog, &from, &to).map(|row| Ok(row?.1))
+    let (from, to) = (keys::log_entry_key(shard, from), keys::log_entry_key(shard, u64::MAX));
+    scan_rows(view, Family::RaftLog, &from, &to).map(|row| Ok(row?.1))
 }
 
 /// Bootstraps a new single-member cluster from the directory of a stopped node. Use it on a copy,
@@ -132,14 +132,14 @@ pub async fn bootstrap_from_survivor(
 fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> io::Result<Batch> {
     let log = LogTail::read(view, shard)?;
     let vote = view
-        .get(Family::RaftMeta, &keys::vote(shard))
+        .get(Family::RaftMeta, &keys::vote_key(shard))
         .map_err(io::Error::other)?;
     let vote = vote.map(|bytes| codec::decode::<Vote>(&bytes)).transpose();
     let voted = vote
         .map_err(io::Error::other)?
         .map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(log.last.leader_id.term) + 1;
-    let forget = EncodedCommand(command::encode(&log.forget_old_cluster()));
+    let forget = EncodedCommand(command::encode(&log.old_cluster_cleanup_command()));
     let appended = [Payload::Normal(forget), Payload::Membership(cluster.membership())];
 
     let mut batch = Batch::default();
@@ -148,15 +148,15 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
         (keys::peer_directory_key(0), keys::peer_directory_key(NodeId::MAX)),
         (keys::founder_key(0), keys::founder_key(NodeId::MAX)),
         (
-            keys::held_index_key(shard, 0),
-            keys::held_index_key(shard, NodeId::MAX),
+            keys::member_log_position_key(shard, 0),
+            keys::member_log_position_key(shard, NodeId::MAX),
         ),
         keys::dispute_range(shard),
     ];
     for (from, to) in of_members {
         batch.delete_range(Family::RaftMeta, from, to);
     }
-    let (first, unapplied) = (keys::log(shard, 0), keys::log(shard, log.applied.index + 1));
+    let (first, unapplied) = (keys::log_entry_key(shard, 0), keys::log_entry_key(shard, log.applied.index + 1));
     batch.delete_range(Family::RaftLog, first, unapplied);
     batch.put(
         Family::RaftMeta,
@@ -165,7 +165,7 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
     );
     for (index, payload) in (log.last.index + 1..).zip(appended) {
         let entry = LogEntry::new(log_id(term, index), payload);
-        batch.put(Family::RaftLog, keys::log(shard, index), entry::encode(&entry));
+        batch.put(Family::RaftLog, keys::log_entry_key(shard, index), entry::encode(&entry));
     }
     cluster.assign_directory(&mut batch, shard, term + 1);
     Ok(batch)
@@ -197,11 +197,11 @@ impl LogTail {
             node_ids: BTreeSet::new(),
         };
         let (from, to) = member::range();
-        for row in rows(view, Family::Meta, &from, &to) {
+        for row in scan_rows(view, Family::Meta, &from, &to) {
             log.node_ids.insert(row.map_err(io::Error::other)?.0);
         }
-        let (from, to) = (keys::log(shard, applied.index + 1), keys::log(shard, u64::MAX));
-        for row in rows(view, Family::RaftLog, &from, &to) {
+        let (from, to) = (keys::log_entry_key(shard, applied.index + 1), keys::log_entry_key(shard, u64::MAX));
+        for row in scan_rows(view, Family::RaftLog, &from, &to) {
             let (_, value) = row.map_err(io::Error::other)?;
             log.add(entry::decode(&value).map_err(io::Error::other)?)?;
         }
@@ -249,7 +249,7 @@ impl LogTail {
     }
 
     /// The command that deletes the rows about the old cluster: its node ids and its backup.
-    fn forget_old_cluster(&self) -> Command {
+    fn old_cluster_cleanup_command(&self) -> Command {
         let keys = self.node_ids.iter().cloned().chain([backup::key()]);
         let writes = keys.map(|key| Write::Delete {
             family: Family::Meta,
@@ -268,7 +268,7 @@ impl LogTail {
 }
 
 /// The rows of a family from `from` (inclusive) to `to` (exclusive).
-fn rows<'v>(
+fn scan_rows<'v>(
     view: &'v dyn View,
     family: Family,
     from: &Bytes,

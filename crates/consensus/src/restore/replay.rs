@@ -160,13 +160,13 @@ impl Replay {
     /// Whether no more entries are needed: the target is reached, and either its state is verified
     /// or the next digest is too far away.
     pub fn is_done(&self) -> bool {
-        let is_enough = self.is_proven() || self.afterwards_bytes > LOOKAHEAD_BYTES_MAX;
+        let is_enough = self.is_verified_by_digest() || self.afterwards_bytes > LOOKAHEAD_BYTES_MAX;
         self.reached.is_some() && is_enough
     }
 
     /// The state at the target, or after the last entry if the archive ended earlier.
     pub fn finish(self) -> ReplayOutcome {
-        let is_proven = self.is_proven();
+        let is_proven = self.is_verified_by_digest();
         let is_complete = self.reached.is_some() || self.until == PointInTime::Newest;
         let now = (self.machine.state().clone(), self.last_applied());
         let (state, position) = self.reached.unwrap_or(now);
@@ -188,7 +188,7 @@ impl Replay {
 
     /// Whether the state is verified: the archive's digest matched at or after the state's last
     /// entry.
-    fn is_proven(&self) -> bool {
+    fn is_verified_by_digest(&self) -> bool {
         let reached = self.reached.as_ref().map(|(_, position)| *position);
         self.compared >= reached.unwrap_or(self.last_applied()).index
     }
@@ -280,7 +280,7 @@ impl Replay {
             self.machine.state().digest
         } else {
             let afterwards = std::mem::take(&mut self.afterwards);
-            let found = self.machine.digest_after(afterwards);
+            let found = self.machine.dry_run_digest(afterwards);
             found.map_err(ReplayError::NotApplied)?
         };
         let index = self.last.index;

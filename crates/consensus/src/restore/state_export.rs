@@ -24,7 +24,7 @@ use crate::apply::applied::StoredState;
 use crate::disk::keys;
 use crate::restore::bookmark::{RowStreamBookmark, RowsSummary, full_row_key, parse_full_row_key};
 use crate::snapshot::ChunkedRowScan;
-use crate::snapshot::stream::{ChunkVerifier, Chunks};
+use crate::snapshot::stream::{ChunkVerifier, SnapshotChunks};
 use crate::status::LogPosition;
 
 /// The state of a shard at one log index, as a stream.
@@ -34,7 +34,7 @@ pub struct StateExport {
     root_key: String,
     view: Arc<dyn View>,
     shard: ShardId,
-    chunks: Chunks,
+    chunks: SnapshotChunks,
 }
 
 impl StateExport {
@@ -51,7 +51,7 @@ impl StateExport {
             root_key: wrapped.value.root_key(),
             position: LogPosition::of(&last),
             state: stored.state,
-            chunks: Chunks::without_start(ChunkedRowScan::new(view.clone(), shard)),
+            chunks: SnapshotChunks::without_start_message(ChunkedRowScan::new(view.clone(), shard)),
             view,
             shard,
         }))
@@ -62,7 +62,7 @@ impl StateExport {
     pub fn after(mut self, last_row: &Bytes) -> Option<Self> {
         if !last_row.is_empty() {
             let (family, key) = parse_full_row_key(last_row)?;
-            self.chunks = Chunks::without_start(ChunkedRowScan::resume_after(
+            self.chunks = SnapshotChunks::without_start_message(ChunkedRowScan::resume_after(
                 self.view.clone(),
                 self.shard,
                 family,
@@ -139,7 +139,7 @@ pub fn chunk_rows(chunk: Bytes) -> Result<Option<(Family, Vec<Row>)>, DamagedChu
     let ChunkContent::Rows(chunk) = ChunkContent::of(chunk)? else {
         return Ok(None);
     };
-    let family = ChunkVerifier::default().rows(&chunk)?;
+    let family = ChunkVerifier::default().verify_rows(&chunk)?;
     Ok(Some((family, rows_from_wire(chunk))))
 }
 
@@ -201,13 +201,13 @@ impl ExportVerifier {
         }
         match ChunkContent::of(chunk)? {
             ChunkContent::Rows(chunk) => {
-                let family = self.checks.rows(&chunk)?;
+                let family = self.checks.verify_rows(&chunk)?;
                 self.bookmark.of_checksums.add(&chunk.checksum.to_be_bytes());
                 self.bookmark.add(family, &rows_from_wire(chunk));
                 Ok(Some(&self.bookmark))
             }
             ChunkContent::End(end) => {
-                self.checks.end(&end)?;
+                self.checks.verify_end(&end)?;
                 self.has_ended = true;
                 Ok(None)
             }

@@ -19,7 +19,7 @@ use crate::status::{SnapshotStatus, SnapshotStep};
 
 /// The remaining time for sending or installing a snapshot is estimated only once that step has
 /// lasted this long.
-const DURATION_BEFORE_ESTIMATE: Duration = Duration::from_secs(2);
+const TIME_LEFT_ESTIMATE_DELAY: Duration = Duration::from_secs(2);
 /// If a member has been silent for this long, its status no longer shows the snapshot transfer. The
 /// transfer may still succeed, because the member may be restarting.
 const RECEIVER_SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -200,7 +200,7 @@ fn publish_gauges(node: NodeId, delivery: &SnapshotTransfer) {
 
 /// The remaining time of a step, from its duration so far and the fraction that is done.
 fn time_left(took: Duration, share: f64) -> Option<Duration> {
-    if took < DURATION_BEFORE_ESTIMATE || share < 0.01 {
+    if took < TIME_LEFT_ESTIMATE_DELAY || share < 0.01 {
         return None;
     }
     let share = share.min(1.0);

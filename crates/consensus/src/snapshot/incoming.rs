@@ -23,7 +23,7 @@ use crate::disk::codec::{self, StagedTableMetadata};
 use crate::runtime::timeout;
 use crate::snapshot::staging::{Stager, check_disk_space};
 use crate::snapshot::stream::{ChunkVerifier, chunk_bytes, row_key_to_wire};
-use crate::snapshot::{Progress, SnapshotData};
+use crate::snapshot::{IncomingSnapshotProgress, SnapshotData};
 
 /// A node stops receiving a snapshot, or log entries for a dry run, if the sender is silent for
 /// this long.
@@ -35,7 +35,7 @@ pub(crate) type StagerGuard = OwnedMutexGuard<Option<Stager>>;
 /// The snapshot that this node is receiving or installing.
 pub(crate) struct IncomingSnapshot {
     engine: Arc<dyn Engine>,
-    pub(crate) progress: Progress,
+    pub(crate) progress: IncomingSnapshotProgress,
     /// Locked while a snapshot is received and installed, so that there is only one at a time.
     stager: Arc<Mutex<Option<Stager>>>,
     /// `false` once it is known that no table file is staged.
@@ -46,7 +46,7 @@ impl IncomingSnapshot {
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
         IncomingSnapshot {
             engine,
-            progress: Progress::default(),
+            progress: IncomingSnapshotProgress::default(),
             stager: Arc::default(),
             may_have_tables: Arc::new(AtomicBool::new(true)),
         }
@@ -76,7 +76,7 @@ impl IncomingSnapshot {
             .map_err(staging_status)?;
         if room.is_err() || turn.as_ref().is_none_or(|stager| stager.source() != source) {
             turn = self
-                .prepare_stager(turn, source, StagingStart::Offered(offer.disk_bytes))
+                .prepare_stager(turn, source, StagingMode::Offered(offer.disk_bytes))
                 .await?;
         }
         Ok(turn.as_ref().and_then(Stager::last_row).map(row_key_to_wire))
@@ -88,14 +88,14 @@ impl IncomingSnapshot {
         &self,
         mut turn: StagerGuard,
         source: String,
-        begin: StagingStart,
+        begin: StagingMode,
     ) -> Result<StagerGuard, Status> {
         self.may_have_tables.store(true, Ordering::Relaxed);
         let engine = self.engine.clone();
         let preparing = tokio::spawn(async move {
             close_stager(&mut turn).await.map_err(staging_status)?;
             match begin {
-                StagingStart::Offered(disk_bytes) => {
+                StagingMode::Offered(disk_bytes) => {
                     if let Err(no_room) = check_disk_space(&*engine, disk_bytes)
                         .await
                         .map_err(staging_status)?
@@ -106,7 +106,7 @@ impl IncomingSnapshot {
                         return Err(Status::resource_exhausted(no_room.to_string()));
                     }
                 }
-                StagingStart::FromScratch => engine.staging().discard(0).await.map_err(staging_status)?,
+                StagingMode::FromScratch => engine.staging().discard(0).await.map_err(staging_status)?,
             }
             *turn = Some(Stager::resume(engine, &source).await.map_err(staging_status)?);
             Ok(turn)
@@ -130,7 +130,7 @@ impl IncomingSnapshot {
         self.progress.begin();
         if start.after.is_none() && !turn.as_ref().is_some_and(fits) {
             turn = self
-                .prepare_stager(turn, source.clone(), StagingStart::FromScratch)
+                .prepare_stager(turn, source.clone(), StagingMode::FromScratch)
                 .await?;
         }
         let Some(stager) = turn.as_mut().filter(|stager| fits(stager)) else {
@@ -138,9 +138,9 @@ impl IncomingSnapshot {
         };
         let mut checks = ChunkVerifier::resume_after(stager.rows(), stager.last_row());
         loop {
-            match next_part(&mut chunks).await? {
+            match next_chunk_part(&mut chunks).await? {
                 Some(Part::Rows(chunk)) => {
-                    let family = checks.rows(&chunk)?;
+                    let family = checks.verify_rows(&chunk)?;
                     let bytes = chunk_bytes(&chunk);
                     let rows = chunk.rows.into_iter().map(|row| (row.key, row.value));
                     stager.add(family, rows.collect()).await.map_err(staging_status)?;
@@ -149,7 +149,7 @@ impl IncomingSnapshot {
                 }
                 Some(Part::End(end)) => {
                     if !planted!("resumed-transfer-with-a-hole") {
-                        checks.end(&end)?;
+                        checks.verify_end(&end)?;
                     }
                     let tables = stager.finish().await.map_err(staging_status)?;
                     crash_point!("snapshot.received").await;
@@ -199,7 +199,7 @@ impl IncomingSnapshot {
 }
 
 /// How staging a snapshot begins.
-enum StagingStart {
+enum StagingMode {
     /// Resume from the tables already staged, if the disk has room for a state of this many bytes.
     Offered(u64),
     /// Discard the staged tables, and start at the first row.
@@ -231,7 +231,7 @@ fn staging_status(error: EngineError) -> Status {
     Status::unavailable(format!("staging a snapshot failed: {error}"))
 }
 
-pub(crate) async fn next_part(
+pub(crate) async fn next_chunk_part(
     chunks: &mut (impl Stream<Item = Result<wire::SnapshotChunk, Status>> + Unpin),
 ) -> Result<Option<Part>, Status> {
     match timeout(SENDER_SILENCE_TIMEOUT, chunks.try_next()).await {

@@ -22,7 +22,7 @@ use holdfast_types::{Family, ShardId};
 use crate::disk::codec::{self, LegacyInstallMarker, SnapshotInstallMarker};
 use crate::disk::keys;
 use crate::log::writer::wait_for_stall_end;
-use crate::snapshot::Progress;
+use crate::snapshot::IncomingSnapshotProgress;
 use crate::snapshot::staging::{self, Stager};
 
 /// Records durably that the staged tables are a complete snapshot.
@@ -30,7 +30,7 @@ pub(crate) async fn write_install_marker(
     engine: &dyn Engine,
     shard: ShardId,
     mark: &SnapshotInstallMarker,
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> Result<(), EngineError> {
     crash_point!("install.staged").await;
     let mut batch = Batch::default();
@@ -53,7 +53,7 @@ pub(crate) async fn write_install_marker(
 pub(crate) async fn finish_install(
     engine: &Arc<dyn Engine>,
     shard: ShardId,
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> io::Result<bool> {
     let stored = engine
         .view()
@@ -80,7 +80,7 @@ async fn install(
     engine: &dyn Engine,
     shard: ShardId,
     SnapshotInstallMarker { snapshot, tables }: &SnapshotInstallMarker,
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> Result<(), EngineError> {
     let mut done = Batch::default();
     if let Some(last) = &snapshot.last_log_id {
@@ -88,7 +88,7 @@ async fn install(
     }
     if !planted!("membership-lost-on-snapshot-install") {
         let membership = codec::encode(&snapshot.membership);
-        done.put(Family::Meta, keys::membership(shard), membership);
+        done.put(Family::Meta, keys::membership_key(shard), membership);
     }
     done.delete(Family::RaftMeta, keys::install_marker_key(shard));
 
@@ -117,7 +117,7 @@ async fn convert_staged_rows(
     engine: &Arc<dyn Engine>,
     shard: ShardId,
     snapshot: LegacyInstallMarker,
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> Result<SnapshotInstallMarker, EngineError> {
     engine.staging().discard(0).await?;
     let mut stager = Stager::resume(engine.clone(), "an earlier release").await?;
@@ -214,13 +214,13 @@ mod tests {
             },
             tables: stager.finish().await.unwrap(),
         };
-        write_install_marker(&**engine, SHARD, &marked, &Progress::default())
+        write_install_marker(&**engine, SHARD, &marked, &IncomingSnapshotProgress::default())
             .await
             .unwrap();
     }
 
     async fn finish(engine: &Arc<dyn Engine>) -> io::Result<bool> {
-        super::finish_install(engine, SHARD, &Progress::default()).await
+        super::finish_install(engine, SHARD, &IncomingSnapshotProgress::default()).await
     }
 
     #[tokio::test(start_paused = true)]

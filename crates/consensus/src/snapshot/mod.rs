@@ -58,13 +58,13 @@ pub(crate) enum SnapshotData {
 
 /// Progress of the snapshot that this node is receiving or installing. The leader asks for it.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct IncomingSnapshotProgress {
     steps: AtomicU64,
     received_bytes: AtomicU64,
     installed_bytes: AtomicU64,
 }
 
-impl Progress {
+impl IncomingSnapshotProgress {
     /// Resets the progress for a new snapshot.
     pub(crate) fn begin(&self) {
         self.received_bytes.store(0, Ordering::Relaxed);
@@ -89,7 +89,7 @@ impl Progress {
     }
 
     /// The progress so far: the number of completed steps, bytes received and bytes installed.
-    pub(crate) fn read(&self) -> (u64, u64, u64) {
+    pub(crate) fn steps_and_bytes(&self) -> (u64, u64, u64) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         (
             read(&self.steps),
@@ -122,7 +122,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 type Rows<'v> = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send + 'v>;
 
 self_cell! {
-    struct Scan {
+    struct OwnedRowScan {
         owner: Arc<dyn View>,
         #[covariant]
         dependent: Rows,
@@ -138,7 +138,7 @@ pub(crate) struct ChunkedRowScan {
     current: Option<(Family, Bound<Bytes>)>,
     /// The open scan of the family at `current`, and how many more chunks it may yield before it is
     /// reopened. The lock only makes `ChunkedRowScan` `Sync`.
-    scan: Mutex<Option<(Scan, usize)>>,
+    scan: Mutex<Option<(OwnedRowScan, usize)>>,
     sizes: FamilySizes,
 }
 
@@ -181,7 +181,7 @@ impl ChunkedRowScan {
     }
 
     /// Sets the sizes of the families, for [`ChunkedRowScan::fraction_done`].
-    pub(crate) fn with_sizes(mut self, families: Vec<(Family, u64)>) -> Self {
+    pub(crate) fn with_family_sizes(mut self, families: Vec<(Family, u64)>) -> Self {
         self.sizes.families = families;
         self
     }
@@ -214,7 +214,7 @@ impl ChunkedRowScan {
                     self.sizes.ends = Some((*family, end(Direction::Forward), end(Direction::Backward)));
                 }
                 let ends = self.sizes.ends.as_ref();
-                ends.map_or(0.0, |(_, first, last)| key_fraction(first, last, key))
+                ends.map_or(0.0, |(_, first, last)| key_position_in_range(first, last, key))
             }
             Bound::Unbounded => 0.0,
         };
@@ -231,10 +231,10 @@ impl ChunkedRowScan {
         while let Some((family, from)) = self.current.clone() {
             let (mut scan, chunks) = self.scan.get_mut().take().unwrap_or_else(|| {
                 let from = from.as_ref().map(|key| &key[..]);
-                let scan = Scan::new(self.view.clone(), |view| view.scan_once(family, from));
+                let scan = OwnedRowScan::new(self.view.clone(), |view| view.scan_once(family, from));
                 (scan, CHUNKS_PER_SCAN)
             });
-            let own = [keys::last_applied_key(self.shard), keys::membership(self.shard)];
+            let own = [keys::last_applied_key(self.shard), keys::membership_key(self.shard)];
             let (mut rows, mut bytes) = (Vec::new(), 0);
             while let Some((key, value)) = scan.with_dependent_mut(|_, rows| rows.next()).transpose()? {
                 if family == Family::Meta && own.contains(&key) {
@@ -263,7 +263,7 @@ impl ChunkedRowScan {
 
 /// The position of `key` between two other keys, from 0 to 1, computed from the first bytes in
 /// which these two differ.
-fn key_fraction(first: &[u8], last: &[u8], key: &[u8]) -> f64 {
+fn key_position_in_range(first: &[u8], last: &[u8], key: &[u8]) -> f64 {
     let common = first.iter().zip(last).take_while(|(a, b)| a == b).count();
     let number = |key: &[u8]| {
         let bytes = (common..common + 6).map(|at| f64::from(key.get(at).copied().unwrap_or(0)));
@@ -296,10 +296,10 @@ mod tests {
             batch.put(Family::RaftLog, vec![n], vec![n]);
         }
         batch.put(Family::Meta, keys::last_applied_key(SHARD), vec![1]);
-        batch.put(Family::Meta, keys::membership(SHARD), vec![1]);
+        batch.put(Family::Meta, keys::membership_key(SHARD), vec![1]);
         engine.write(batch).unwrap();
 
-        let mut walk = ChunkedRowScan::new(engine.view(), SHARD).with_sizes(engine.usage().unwrap().families);
+        let mut walk = ChunkedRowScan::new(engine.view(), SHARD).with_family_sizes(engine.usage().unwrap().families);
         let mut seen = Vec::new();
         let mut share = walk.fraction_done();
         assert_eq!(share, 0.0);
@@ -356,10 +356,10 @@ mod tests {
 
     #[test]
     fn a_key_has_a_place_between_others() {
-        let place = |key: &[u8]| key_fraction(&[0, 0, 0, 1], &[0, 0, 200, 1], key);
+        let place = |key: &[u8]| key_position_in_range(&[0, 0, 0, 1], &[0, 0, 200, 1], key);
         assert_eq!(place(&[0, 0, 0, 1]), 0.0);
         assert!((place(&[0, 0, 100, 9, 9]) - 0.5).abs() < 0.01);
         assert_eq!(place(&[0, 0, 200, 1]), 1.0);
-        assert_eq!(key_fraction(b"only", b"only", b"only"), 1.0);
+        assert_eq!(key_position_in_range(b"only", b"only", b"only"), 1.0);
     }
 }

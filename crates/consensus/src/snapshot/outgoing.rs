@@ -17,7 +17,7 @@ use holdfast_wire::internal::snapshot_chunk::Part;
 use parking_lot::Mutex;
 
 use crate::runtime::run_blocking;
-use crate::snapshot::stream::{Chunks, row_key_from_wire};
+use crate::snapshot::stream::{SnapshotChunks, row_key_from_wire};
 use crate::snapshot::{CHUNKS_PER_SCAN, ChunkedRowScan};
 
 /// A snapshot, for all attempts to send it to one member.
@@ -82,8 +82,8 @@ impl OutgoingSnapshot {
         };
         SendAttempt {
             ready: VecDeque::from([Part::Start(start)]),
-            reading: Some(read_chunks(Chunks::without_start(
-                walk.with_sizes(self.sizes.clone()),
+            reading: Some(read_chunks(SnapshotChunks::without_start_message(
+                walk.with_family_sizes(self.sizes.clone()),
             ))),
             share: None,
             sent: self.sent.clone(),
@@ -93,9 +93,9 @@ impl OutgoingSnapshot {
 
 /// What [`read_chunks`] returns: the next chunks, the fraction of all rows read so far, and the
 /// reader for the rest.
-type ChunkReadResult = Result<(Vec<Part>, f64, Chunks), EngineError>;
+type ChunkReadResult = Result<(Vec<Part>, f64, SnapshotChunks), EngineError>;
 
-fn read_chunks(mut chunks: Chunks) -> BoxFuture<'static, ChunkReadResult> {
+fn read_chunks(mut chunks: SnapshotChunks) -> BoxFuture<'static, ChunkReadResult> {
     run_blocking(move || {
         let parts = std::iter::from_fn(|| chunks.next_chunk().transpose());
         let parts = parts.take(CHUNKS_PER_SCAN).collect::<Result<_, _>>()?;
@@ -175,8 +175,8 @@ mod tests {
                     checks = ChunkVerifier::resume_after(kept, None)
                 }
                 Part::Start(_) => {}
-                Part::Rows(rows) => chunks += checks.rows(&rows).map(|_| 1).unwrap(),
-                Part::End(end) => return checks.end(&end).ok().map(|()| chunks),
+                Part::Rows(rows) => chunks += checks.verify_rows(&rows).map(|_| 1).unwrap(),
+                Part::End(end) => return checks.verify_end(&end).ok().map(|()| chunks),
             }
         }
     }

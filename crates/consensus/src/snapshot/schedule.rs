@@ -13,7 +13,7 @@
 use openraft::RaftMetrics;
 
 use crate::config::ConsensusConfig;
-use crate::log::change_count::ChangeCount;
+use crate::log::change_count::ChangeCountsByIndex;
 use crate::type_config::{LogId, TypeConfig};
 
 /// The memtable bytes that a change uses beyond its two copies (the log entry and the written
@@ -34,7 +34,7 @@ impl SnapshotSchedule {
         &mut self,
         metrics: &RaftMetrics<TypeConfig>,
         config: &ConsensusConfig,
-        changes: &ChangeCount,
+        changes: &ChangeCountsByIndex,
         change_bytes: impl FnOnce() -> Option<u64>,
     ) -> bool {
         let index = |id: Option<LogId>| id.map_or(0, |id| id.index);

@@ -16,7 +16,7 @@ use holdfast_types::Family;
 use tokio::task::JoinHandle;
 
 use crate::disk::codec::{self, StagedTableMetadata};
-use crate::snapshot::Progress;
+use crate::snapshot::IncomingSnapshotProgress;
 
 /// Number of tables that are ingested at a time. Each ingestion blocks writes.
 const TABLES_PER_INGEST: usize = 8;
@@ -181,7 +181,7 @@ pub(crate) async fn check_disk_space(
 pub(crate) async fn replace_state(
     engine: &dyn Engine,
     tables: u64,
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> Result<(), EngineError> {
     let tables = clear_state(engine, tables, progress).await?;
     ingest(engine, &tables, progress).await
@@ -192,7 +192,7 @@ pub(crate) async fn replace_state(
 pub(super) async fn clear_state(
     engine: &dyn Engine,
     tables: u64,
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> Result<Vec<StagedTable>, EngineError> {
     let staged = engine.staging().staged().await?;
     if !staged.iter().map(|table| table.number).eq(0..tables) {
@@ -212,7 +212,7 @@ pub(super) async fn clear_state(
 pub(super) async fn ingest(
     engine: &dyn Engine,
     tables: &[StagedTable],
-    progress: &Progress,
+    progress: &IncomingSnapshotProgress,
 ) -> Result<(), EngineError> {
     // Even a small state is ingested in several steps, so that tests can crash between them.
     let at_a_time = tables.len().div_ceil(2).clamp(1, TABLES_PER_INGEST);
@@ -255,7 +255,7 @@ mod tests {
             }
         }
         assert_eq!(stager.rows(), 36);
-        replace_state(&*engine, stager.finish().await?, &Progress::default()).await?;
+        replace_state(&*engine, stager.finish().await?, &IncomingSnapshotProgress::default()).await?;
         Ok(kept as usize)
     }
 
@@ -292,7 +292,7 @@ mod tests {
         let engine = Arc::new(disk.open().unwrap());
         load(engine.clone(), "one").await.unwrap();
         engine.staging().discard(11).await.unwrap();
-        let replaced = replace_state(&*engine, 12, &Progress::default()).await;
+        let replaced = replace_state(&*engine, 12, &IncomingSnapshotProgress::default()).await;
         assert!(matches!(replaced, Err(EngineError::Damaged { .. })));
         assert!(disk.written().get(Family::Claim, &[17]).unwrap().is_some());
     }

@@ -26,7 +26,7 @@ impl StreamSummary {
     }
 
     /// The end message for a snapshot that consists of the rows added so far.
-    fn end(&self) -> wire::SnapshotEnd {
+    fn end_message(&self) -> wire::SnapshotEnd {
         wire::SnapshotEnd {
             rows: self.rows,
             digest: Bytes::copy_from_slice(self.digest.finalize().as_bytes()),
@@ -35,17 +35,17 @@ impl StreamSummary {
 }
 
 /// The chunks of a snapshot to send.
-pub(crate) struct Chunks {
+pub(crate) struct SnapshotChunks {
     walk: ChunkedRowScan,
     summary: StreamSummary,
     ended: bool,
 }
 
-impl Chunks {
+impl SnapshotChunks {
     /// The chunks for the rows of a scan, followed by the end message. No start message is
     /// produced.
-    pub(crate) fn without_start(walk: ChunkedRowScan) -> Self {
-        Chunks {
+    pub(crate) fn without_start_message(walk: ChunkedRowScan) -> Self {
+        SnapshotChunks {
             walk,
             summary: StreamSummary::default(),
             ended: false,
@@ -62,7 +62,7 @@ impl Chunks {
         Ok(match self.walk.next_chunk_with(pause)? {
             Some((family, rows)) => Some(self.build_chunk(family, rows)),
             None if std::mem::replace(&mut self.ended, true) => None,
-            None => Some(Part::End(self.summary.end())),
+            None => Some(Part::End(self.summary.end_message())),
         })
     }
 
@@ -105,7 +105,7 @@ impl ChunkVerifier {
     }
 
     /// Checks a chunk of rows, and returns their family.
-    pub(crate) fn rows(&mut self, chunk: &wire::SnapshotRows) -> Result<Family, Status> {
+    pub(crate) fn verify_rows(&mut self, chunk: &wire::SnapshotRows) -> Result<Family, Status> {
         let family = parse_state_family(chunk.family)
             .ok_or_else(|| Status::data_loss(format!("a snapshot has no family {}", chunk.family)))?;
         if checksum(chunk.rows.iter().map(|row| (&row.key, &row.value))) != chunk.checksum {
@@ -123,8 +123,8 @@ impl ChunkVerifier {
     }
 
     /// Checks that no chunk before the end is missing.
-    pub(crate) fn end(&self, end: &wire::SnapshotEnd) -> Result<(), Status> {
-        if *end == self.summary.end() {
+    pub(crate) fn verify_end(&self, end: &wire::SnapshotEnd) -> Result<(), Status> {
+        if *end == self.summary.end_message() {
             return Ok(());
         }
         Err(Status::data_loss("a snapshot is incomplete"))
@@ -190,7 +190,7 @@ mod tests {
         engine.write(batch).unwrap();
 
         let walk = ChunkedRowScan::new(engine.view(), ShardId(0));
-        let mut chunks = Chunks::without_start(walk);
+        let mut chunks = SnapshotChunks::without_start_message(walk);
         let mut parts = Vec::new();
         while let Some(part) = chunks.next_chunk().unwrap() {
             parts.push(part);
@@ -200,10 +200,10 @@ mod tests {
         };
 
         let mut checks = ChunkVerifier::default();
-        assert_eq!(checks.rows(accounts).unwrap(), Family::Account);
-        assert!(checks.end(end).is_err());
-        assert_eq!(checks.rows(claims).unwrap(), Family::Claim);
-        assert!(checks.end(end).is_ok());
-        assert!(checks.rows(accounts).is_err());
+        assert_eq!(checks.verify_rows(accounts).unwrap(), Family::Account);
+        assert!(checks.verify_end(end).is_err());
+        assert_eq!(checks.verify_rows(claims).unwrap(), Family::Claim);
+        assert!(checks.verify_end(end).is_ok());
+        assert!(checks.verify_rows(accounts).is_err());
     }
 }

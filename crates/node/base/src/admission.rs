@@ -25,16 +25,16 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireEr
 use crate::failure::Failure;
 use crate::metric_definitions::ADMISSION_REFUSED_TOTAL;
 
-/// All imports together may use `1 / IMPORT_MEMORY_DIVISOR` of the memory budget.
-const IMPORT_MEMORY_DIVISOR: u32 = 4;
-/// Responses that are still being built may use `1 / PARTIAL_RESPONSE_DIVISOR` of the memory
+/// All imports together may use `1 / IMPORT_MEMORY_SHARE_DIVISOR` of the memory budget.
+const IMPORT_MEMORY_SHARE_DIVISOR: u32 = 4;
+/// Responses that are still being built may use `1 / PARTIAL_RESPONSE_MEMORY_DIVISOR` of the memory
 /// budget. They do not get all of it, because encoding copies them.
-const PARTIAL_RESPONSE_DIVISOR: u32 = 2;
+const PARTIAL_RESPONSE_MEMORY_DIVISOR: u32 = 2;
 /// A partial response up to this size needs no reservation, so large ones cannot block small reads.
 pub const SMALL_PARTIAL_RESPONSE_BYTES: usize = 16 << 10;
 /// The limit of concurrent row fetches is never lower than this, so that the disk stays busy even
 /// with a small memory budget.
-const FETCHED_ROWS_MIN: usize = 256;
+const CONCURRENT_ROW_FETCH_LIMIT_MIN: usize = 256;
 
 /// A kind of work that needs a permit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,11 +124,11 @@ impl Admission {
             watches: Arc::new(Semaphore::new(limits.max_watches)),
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
-            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_MEMORY_DIVISOR) as usize)),
+            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_MEMORY_SHARE_DIVISOR) as usize)),
             drafts: Arc::new(Semaphore::new(
-                (kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize,
+                (kibibytes_max / PARTIAL_RESPONSE_MEMORY_DIVISOR) as usize,
             )),
-            fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(FETCHED_ROWS_MIN)),
+            fetched_rows: Semaphore::new((kibibytes_max as usize / 256).max(CONCURRENT_ROW_FETCH_LIMIT_MIN)),
         }
     }
 
@@ -164,7 +164,7 @@ impl Admission {
     /// Reserves memory for more items of an admitted import. `None`: not enough is free.
     pub fn try_reserve_for_import(&self, bytes: usize) -> Option<Permit> {
         let kibibytes = self.cost_kib(bytes);
-        let part = kibibytes.min(self.kibibytes_max / IMPORT_MEMORY_DIVISOR);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_MEMORY_SHARE_DIVISOR);
         let part = self.imports.clone().try_acquire_many_owned(part).ok()?;
         let bytes = self.kibibytes.clone().try_acquire_many_owned(kibibytes).ok()?;
         Some(Permit {
@@ -180,7 +180,7 @@ impl Admission {
     pub async fn reserve_for_import(&self, bytes: usize) -> Permit {
         let kibibytes = self.cost_kib(bytes);
         let unclosed = "the semaphores are never closed";
-        let part = kibibytes.min(self.kibibytes_max / IMPORT_MEMORY_DIVISOR);
+        let part = kibibytes.min(self.kibibytes_max / IMPORT_MEMORY_SHARE_DIVISOR);
         let part = self
             .imports
             .clone()
@@ -207,7 +207,7 @@ impl Admission {
         let held = draft.0.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
         let wanted = bytes
             .div_ceil(1024)
-            .min((self.kibibytes_max / PARTIAL_RESPONSE_DIVISOR) as usize);
+            .min((self.kibibytes_max / PARTIAL_RESPONSE_MEMORY_DIVISOR) as usize);
         if bytes <= SMALL_PARTIAL_RESPONSE_BYTES || wanted <= held {
             return Ok(());
         }
@@ -228,7 +228,7 @@ impl Admission {
     /// Waits until a read may fetch this many rows from disk. The read must not already hold such a
     /// permit, or it could deadlock.
     pub async fn acquire_fetch_permit(&self, rows: usize) -> SemaphorePermit<'_> {
-        let rows = u32::try_from(rows.min(FETCHED_ROWS_MIN)).unwrap_or(u32::MAX);
+        let rows = u32::try_from(rows.min(CONCURRENT_ROW_FETCH_LIMIT_MIN)).unwrap_or(u32::MAX);
         let permit = self.fetched_rows.acquire_many(rows).await;
         permit.expect("the semaphores are never closed")
     }

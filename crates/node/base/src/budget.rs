@@ -33,7 +33,7 @@ use crate::lifecycle::TaskTracker;
 /// The fraction of the cores that exports may use while the node serves requests. The cap is needed
 /// because sending exported rows costs CPU time outside the throttled steps, and that delay does
 /// not show in the measured request latency.
-const EXPORT_CORE_RATIO: f64 = 0.25;
+const EXPORT_CPU_FRACTION_MAX: f64 = 0.25;
 
 tokio::task_local! {
     static IS_URGENT: bool;
@@ -89,7 +89,7 @@ impl Budget {
             used: Mutex::new(BusyTime::new()),
             latencies: Latencies::new(),
             cores,
-            exports: Throttle::deferrable().cap(cores as f64 * EXPORT_CORE_RATIO),
+            exports: Throttle::deferrable().with_concurrency_cap(cores as f64 * EXPORT_CPU_FRACTION_MAX),
             backups: Throttle::with_deadline(),
             imports: Throttle::deferrable(),
             threads: Threads::start(cores, tasks),

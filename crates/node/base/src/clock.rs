@@ -124,7 +124,7 @@ impl ClockGuard {
     }
 
     /// Why this node may not timestamp log entries. `None`: it may.
-    pub fn timestamp_refusal(&self, now: Millis, log_clock: Millis) -> Option<String> {
+    pub fn reason_not_to_timestamp(&self, now: Millis, log_clock: Millis) -> Option<String> {
         let offset_ms = self.offset_ms();
         if self.may_timestamp_entry(now, log_clock) {
             None

@@ -17,7 +17,7 @@ use holdfast_storage::engine::Usage;
 use crate::metric_definitions::DISK_NEARLY_FULL;
 
 /// The free-space reserve is at least the size of the stored data divided by this.
-const DATA_TO_RESERVE_RATIO: u64 = 50;
+const DATA_TO_DISK_RESERVE_RATIO: u64 = 50;
 
 /// Whether there is space for more data, as last measured.
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl DiskGuard {
         self.free_bytes.store(free, Ordering::Relaxed);
         let reserve_bytes = self
             .reserve_bytes_min
-            .max(usage.disk_bytes / DATA_TO_RESERVE_RATIO);
+            .max(usage.disk_bytes / DATA_TO_DISK_RESERVE_RATIO);
         self.reserve_bytes.store(reserve_bytes, Ordering::Relaxed);
         let was = self.nearly_full.load(Ordering::Relaxed);
         let until = reserve_bytes + if was { reserve_bytes / 10 } else { 0 };

@@ -77,7 +77,7 @@ impl Lifecycle {
     /// Waits until the node should tell its clients to disconnect: when a drain begins, or when the
     /// node stops. During a drain, this returns after the duration `again` at the latest, so that
     /// newly connected clients are told too.
-    pub async fn clients_should_leave(&self, again: Duration) {
+    pub async fn wait_until_clients_should_leave(&self, again: Duration) {
         if self.phase() == Phase::Draining {
             // Clients should disconnect whether the timeout expires or the node stops, so ignore
             // the result.
@@ -187,7 +187,7 @@ mod tests {
         let lifecycle = Lifecycle::default();
         let leave = |lifecycle: &Lifecycle| {
             let lifecycle = lifecycle.clone();
-            tokio::spawn(async move { lifecycle.clients_should_leave(REPEAT_INTERVAL).await })
+            tokio::spawn(async move { lifecycle.wait_until_clients_should_leave(REPEAT_INTERVAL).await })
         };
         let serving = leave(&lifecycle);
         lifecycle.advance(Phase::Serving);

@@ -18,10 +18,10 @@ use tokio::time::Instant;
 
 /// The largest difference from the wall clocks that the steady time follows, in milliseconds.
 pub const STEP_MS_MAX: u64 = 60_000;
-/// After the wall clocks were set back, the steady time runs slower by `1 / SLEW_DIVISOR` until
-/// they catch up. So a small step back extends a TTL by at most that fraction. Forward steps may
-/// accumulate at the same rate.
-const SLEW_DIVISOR: u64 = 100;
+/// After the wall clocks were set back, the steady time runs slower by
+/// `1 / CLOCK_SLEW_RATE_DIVISOR` until they catch up. So a small step back extends a TTL by at most
+/// that fraction. Forward steps may accumulate at the same rate.
+const CLOCK_SLEW_RATE_DIVISOR: u64 = 100;
 
 /// One reading of the steady time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl TimeAnchor {
                 let slowest = self
                     .stamp
                     .millis()
-                    .plus(elapsed_ms * (SLEW_DIVISOR - 1) / SLEW_DIVISOR);
+                    .plus(elapsed_ms * (CLOCK_SLEW_RATE_DIVISOR - 1) / CLOCK_SLEW_RATE_DIVISOR);
                 (wall.max(slowest).max(log.millis()), 0)
             }
             Some(wall) => (steady, wall.0.cast_signed() - steady.0.cast_signed()),
@@ -144,13 +144,13 @@ impl SteadyTime {
                 .0
                 .saturating_sub(anchor.extrapolate(elapsed_ms, log).0);
             let stepped_ms = anchor.stepped_ms + if anchor.is_witnessed { step_ms } else { 0 };
-            anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
+            anchor.stepped_ms = stepped_ms.saturating_sub(elapsed_ms / CLOCK_SLEW_RATE_DIVISOR);
             // The time does not count as confirmed before the first log entry, because this node
             // may not even know its cluster yet.
             (anchor.is_witnessed, anchor.apart_since) = (log != Stamp(0), None);
         } else if wall.is_some() {
             reached!("clock.leap-not-followed");
-            anchor.stepped_ms = anchor.stepped_ms.saturating_sub(elapsed_ms / SLEW_DIVISOR);
+            anchor.stepped_ms = anchor.stepped_ms.saturating_sub(elapsed_ms / CLOCK_SLEW_RATE_DIVISOR);
             anchor.apart_since.get_or_insert((Instant::now(), log));
         }
         anchor.stamp = log.era().at(reading.time);

@@ -65,14 +65,14 @@ impl TraceContext {
         let given = parent.and_then(Self::parse_traceparent);
         let is_decided = sampling_ratio.is_some() && state != Some(SAMPLING_UNDECIDED);
         match (given, sampling_ratio) {
-            (Some((trace, parent)), _) if is_decided => trace.with_span(Some(parent)),
+            (Some((trace, parent)), _) if is_decided => trace.with_span_if_sampled(Some(parent)),
             (given, Some(ratio)) => {
                 let mut trace = given.map_or_else(Self::fresh, |(trace, _)| trace);
                 trace.flags &= !SAMPLED_FLAG;
                 if rand::random_bool(ratio) {
                     trace.flags |= SAMPLED_FLAG;
                 }
-                trace.with_span(None)
+                trace.with_span_if_sampled(None)
             }
             (given, None) => given.map_or_else(Self::fresh, |(trace, _)| trace),
         }
@@ -82,7 +82,7 @@ impl TraceContext {
     /// traces.
     pub fn of_forwarded(header: &str, exports: bool) -> Self {
         match Self::parse_traceparent(header) {
-            Some((trace, parent)) if exports => trace.with_span(Some(parent)),
+            Some((trace, parent)) if exports => trace.with_span_if_sampled(Some(parent)),
             Some((trace, _)) => trace,
             None => Self::fresh(),
         }
@@ -101,7 +101,7 @@ impl TraceContext {
     }
 
     /// Gives the request a span if its trace is sampled. `parent`: the caller's span ID, in hex.
-    fn with_span(self, parent: Option<&str>) -> Self {
+    fn with_span_if_sampled(self, parent: Option<&str>) -> Self {
         let span = (self.flags & SAMPLED_FLAG != 0).then(|| SpanIds {
             id: new_span_id(),
             parent: parent.and_then(|digits| u64::from_str_radix(digits, 16).ok()),

@@ -326,7 +326,7 @@ impl LimitsSection {
     /// The memory budget minus the fixed overhead of the program, its threads and its phone number
     /// tables, in bytes.
     pub fn free_bytes(&self) -> usize {
-        let budget = self.budget_bytes();
+        let budget = self.memory_budget_bytes();
         budget.saturating_sub(128 << 20).max(budget / 2)
     }
 
@@ -344,11 +344,11 @@ impl LimitsSection {
     /// tenth of a read from the engine's cache. They get about a quarter of a large memory budget.
     /// With a small budget, they get enough for the active sessions.
     fn cache_bytes(&self) -> usize {
-        let budget = self.budget_bytes();
+        let budget = self.memory_budget_bytes();
         (budget.saturating_sub(192 << 20) / 4).max((budget / 6).min(32 << 20))
     }
 
-    fn budget_bytes(&self) -> usize {
+    fn memory_budget_bytes(&self) -> usize {
         usize::try_from(self.memory_budget_mib * 1024 * 1024).unwrap_or(usize::MAX)
     }
 }
@@ -721,7 +721,7 @@ impl Config {
 
     /// The bootstrap name in `cluster.keep_founding`. With it, an operator chooses which of two
     /// clusters with the same ID to keep.
-    pub fn bootstrap_to_keep(&self) -> Option<u64> {
+    pub fn bootstrap_name_to_keep(&self) -> Option<u64> {
         u64::from_str_radix(self.cluster.keep_founding.as_ref()?, 16).ok()
     }
 

@@ -18,7 +18,7 @@ const WORKER_THREADS_MAX: usize = 1_024;
 
 /// The highest value of a time in `[automation]`: a year. It catches times that were given in
 /// milliseconds by mistake.
-const AUTOMATION_S_MAX: u64 = 366 * 86_400;
+const AUTOMATION_SETTING_SECONDS_MAX: u64 = 366 * 86_400;
 
 /// The longest retention of audit records: a hundred years. It catches times that were given in
 /// seconds by mistake.
@@ -34,7 +34,7 @@ impl Config {
         let mut problems = Problems::default();
         self.validate_identity(&mut problems);
         self.validate_zones(&mut problems);
-        self.validate_joining(&mut problems);
+        self.validate_join_settings(&mut problems);
         self.validate_listeners(&mut problems);
         self.validate_numeric_settings(&mut problems);
         self.validate_upper_bounds(&mut problems);
@@ -256,10 +256,10 @@ impl Config {
             ("automation.replace_after_s", automation.replace_after_s),
             ("automation.scrub_interval_s", automation.scrub_interval_s),
         ] {
-            if seconds > AUTOMATION_S_MAX {
+            if seconds > AUTOMATION_SETTING_SECONDS_MAX {
                 problems.add(
                     field,
-                    format!("must be at most {AUTOMATION_S_MAX} (a year), is {seconds}; the unit is seconds"),
+                    format!("must be at most {AUTOMATION_SETTING_SECONDS_MAX} (a year), is {seconds}; the unit is seconds"),
                 );
             }
         }

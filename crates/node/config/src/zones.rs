@@ -6,7 +6,7 @@ use super::Config;
 use super::validation::{Problems, is_host_port};
 
 /// Maximum length of a zone's or a region's name, as for a Kubernetes label.
-const NAME_BYTES_MAX: usize = 63;
+const ZONE_NAME_BYTES_MAX: usize = 63;
 
 impl Config {
     pub(super) fn validate_zones(&self, problems: &mut Problems) {
@@ -19,8 +19,8 @@ impl Config {
         for (field, name) in
             own.chain(listed.map(|(at, name)| (format!("automation.leader_zones[{at}]"), name)))
         {
-            if !is_valid_name(name) || name.len() > NAME_BYTES_MAX {
-                let why = format!("{name:?} must be 1 to {NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`");
+            if !is_valid_name(name) || name.len() > ZONE_NAME_BYTES_MAX {
+                let why = format!("{name:?} must be 1 to {ZONE_NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`");
                 problems.add(field, why);
             }
         }
@@ -35,7 +35,7 @@ impl Config {
         }
     }
 
-    pub(super) fn validate_joining(&self, problems: &mut Problems) {
+    pub(super) fn validate_join_settings(&self, problems: &mut Problems) {
         let cluster = &self.cluster;
         for (at, address) in cluster.join.iter().enumerate() {
             if !is_host_port(address) {
@@ -45,7 +45,7 @@ impl Config {
                 );
             }
         }
-        if cluster.keep_founding.is_some() && self.bootstrap_to_keep().is_none() {
+        if cluster.keep_founding.is_some() && self.bootstrap_name_to_keep().is_none() {
             problems.add(
                 "cluster.keep_founding",
                 "must be the 16 hexadecimal digits that the alarm TWO_CLUSTERS names",

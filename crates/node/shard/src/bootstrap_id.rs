@@ -112,7 +112,7 @@ impl Shard {
     /// chosen to keep this node's cluster.
     pub fn later_bootstrap(&self) -> Option<ClusterIdConflict> {
         let two = self.group.conflict_with_older_cluster()?;
-        (self.node.config.bootstrap_to_keep() != Some(two.own.name)).then_some(two)
+        (self.node.config.bootstrap_name_to_keep() != Some(two.own.name)).then_some(two)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::{Shard, rules};
 
 /// Replaces the case reference of a redacted legal hold. It is itself a valid reference, so an
 /// account that is restored from a redacted export keeps its hold.
-const REDACTED_CASE: &str = "(withheld)";
+const REDACTED_CASE_REFERENCE: &str = "(withheld)";
 
 /// Redacts legal holds for one caller. Its roles are looked up only if there is a hold to redact.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ impl<'a> HoldRedactor<'a> {
             if !account.legal_holds.is_empty() && self.must_redact() {
                 let times = account.legal_holds.iter().filter_map(|hold| hold.create_time);
                 account.legal_holds = vec![v1::LegalHold {
-                    case_reference: REDACTED_CASE.into(),
+                    case_reference: REDACTED_CASE_REFERENCE.into(),
                     actor: String::new(),
                     create_time: times.min_by_key(|time| (time.seconds, time.nanos)),
                 }];

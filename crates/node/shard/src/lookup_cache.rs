@@ -122,7 +122,7 @@ impl LookupCache {
     ) -> Option<(Bytes, Option<Millis>)> {
         let entry = self.0.get(&CacheKey(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
-            && (entry.realm == fresh.realm_stamp() || planted!("lookup-outlives-its-realm"))
+            && (entry.realm == fresh.realm_row_stamp() || planted!("lookup-outlives-its-realm"))
             && entry.end.is_none_or(|end| clock < end)
             && !(entry.lacks_id && fresh.shard.has(Feature::WholeSessions));
         // Simulated stores are too small for evictions, so the simulation injects them.
@@ -154,7 +154,7 @@ impl LookupCache {
             lacks_id: session.is_some_and(|session| session.id.is_empty()),
             end: end.filter(|_| !planted!("lookup-outlives-its-item")),
             rows,
-            realm: fresh.realm_stamp(),
+            realm: fresh.realm_row_stamp(),
             bytes: ENTRY_OVERHEAD_BYTES + place.collection.len() + place.key.len() + bytes,
         };
         self.0

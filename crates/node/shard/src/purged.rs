@@ -43,7 +43,7 @@ impl KnownRealm {
             let all =
                 purged_realm::named(&**view, name).map_err(|error| shard.stop_on_unreadable_row(&error))?;
             if let Some(purged) = all.into_iter().rfind(|purged| is_meant(purged.number)) {
-                if !is_unfinished_pipeline(shard, &purged, caller, roles)? {
+                if !former_pipeline_may_still_read(shard, &purged, caller, roles)? {
                     rules::require(shard, caller, None, roles)?;
                 }
                 return Ok(KnownRealm::Purged(purged));
@@ -94,7 +94,7 @@ pub fn allows_pipeline_of_purged_realm(
 
 /// Whether a former pipeline may still read a purged realm's changes. An operator revokes this
 /// right by deleting the consumer.
-fn is_unfinished_pipeline(
+fn former_pipeline_may_still_read(
     shard: &Shard,
     purged: &PurgedRealm,
     caller: &Caller,

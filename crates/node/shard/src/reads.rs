@@ -43,14 +43,14 @@ pub const ROWS_PER_YIELD: usize = 256;
 pub type BarrierResult = Result<(), Failure>;
 
 tokio::task_local! {
-    static BATCH_BARRIER: Cell<Option<BarrierResult>>;
+    static BATCH_BARRIER_RESULT: Cell<Option<BarrierResult>>;
 }
 
 /// Runs `read` with `passed`, the result of a read barrier that began after the read arrived. The
 /// read's first view reuses this result. Any later view waits for a new barrier, because it needs
 /// newer rows.
 pub fn after_barrier<F: Future>(passed: Option<BarrierResult>, read: F) -> impl Future<Output = F::Output> {
-    BATCH_BARRIER.scope(Cell::new(passed), read)
+    BATCH_BARRIER_RESULT.scope(Cell::new(passed), read)
 }
 
 /// A view of the rows that is as fresh as the read requires.
@@ -72,7 +72,7 @@ pub async fn fresh_view(
         Box::pin(wait_for_token(shard, token, deadline)).await?;
     }
     match freshness.mode {
-        ReadMode::Linearizable => match BATCH_BARRIER.try_with(Cell::take) {
+        ReadMode::Linearizable => match BATCH_BARRIER_RESULT.try_with(Cell::take) {
             Ok(Some(passed)) => passed?,
             _ => Box::pin(read_barrier(shard, deadline)).await?,
         },

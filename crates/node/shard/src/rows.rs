@@ -85,7 +85,7 @@ impl FreshRows<'_> {
     }
 
     /// The stamp of the realm's row, which changes whenever the realm's rules do.
-    pub(super) fn realm_stamp(&self) -> Stamp {
+    pub(super) fn realm_row_stamp(&self) -> Stamp {
         self.realm.stamp
     }
 
@@ -153,7 +153,7 @@ impl FreshRows<'_> {
         let mut readings = [Reading::for_read_request(RowExpectation::Present)];
         self.run_reads_with_fetch(&mut readings, |_, rows| read(rows))
             .await?;
-        self.result(&mut readings[0])
+        self.take_result(&mut readings[0])
     }
 
     /// The result of [`read`](Self::read) for each item. Callers pass up to
@@ -169,7 +169,7 @@ impl FreshRows<'_> {
             .collect();
         self.run_reads_with_fetch(&mut readings, |at, rows| read(rows, &items[at]))
             .await?;
-        readings.iter_mut().map(|reading| self.result(reading)).collect()
+        readings.iter_mut().map(|reading| self.take_result(reading)).collect()
     }
 
     /// Yields to other tasks during a scan whose response has `bytes` so far.
@@ -243,7 +243,7 @@ impl FreshRows<'_> {
         Ok(())
     }
 
-    fn result<T>(&self, reading: &mut Reading<Result<T, EngineError>>) -> Result<T, Failure> {
+    fn take_result<T>(&self, reading: &mut Reading<Result<T, EngineError>>) -> Result<T, Failure> {
         let result = reading.take().expect("the reading is complete");
         result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }

@@ -33,7 +33,7 @@ impl Shard {
         let log_clock = self.group.state().stamp.millis();
         self.node
             .clock_guard
-            .timestamp_refusal(self.node.clock.now(), log_clock)
+            .reason_not_to_timestamp(self.node.clock.now(), log_clock)
     }
 
     /// This node's clock, if a quorum agrees with it.

@@ -143,7 +143,7 @@ impl Connection {
             due,
             timer: Box::pin(tokio::time::sleep_until(due)),
             calls: WaitingCalls::default(),
-            buffers: of.pool.connect(),
+            buffers: of.pool.register_connection(),
             _slot: slot,
         }
     }
@@ -218,7 +218,7 @@ pub(super) struct WaitingCalls(Arc<AtomicUsize>);
 
 impl WaitingCalls {
     /// Counts a call as waiting until the returned guard is dropped.
-    pub(super) fn wait(&self) -> WaitingCall {
+    pub(super) fn begin_call(&self) -> WaitingCall {
         self.0.fetch_add(1, Ordering::Relaxed);
         WaitingCall(self.clone())
     }
@@ -289,7 +289,7 @@ mod tests {
         let (mut connection, _) = connections.next().await;
         client.write_u8(7).await.unwrap();
         assert_eq!(connection.read_u8().await.unwrap(), 7);
-        let waiting = connection.calls.wait();
+        let waiting = connection.calls.begin_call();
         let closed = tokio::time::timeout(SHORT_TIMEOUTS.silence * 3, connection.read_u8()).await;
         assert!(closed.is_err(), "its call has not been answered");
         drop(waiting);

@@ -27,7 +27,7 @@ use tonic::codegen::http::{Request, Response};
 use tower_layer::Layer;
 
 pub use self::holder::MemoryCharge;
-use self::holder::{MemoryHolder, Size};
+use self::holder::{MemoryHolder, SizeClass};
 pub(super) use self::pool::{ConnectionBuffers, Pool};
 pub(super) use self::request_body::CLIENT_HTTP2_WINDOW_BYTES;
 use self::request_body::RequestBody;
@@ -117,7 +117,7 @@ impl ResponseBacklog {
     /// is full. A small response may use the pool's reserve, however large the others in the stream
     /// are.
     pub fn try_charge(&self, bytes: usize, is_small: bool) -> Option<MemoryCharge> {
-        let size = if is_small { Size::Small } else { Size::Large };
+        let size = if is_small { SizeClass::Small } else { SizeClass::Large };
         let mut charge = MemoryCharge::new(&self.0);
         if charge.grow_to(bytes, size) {
             return Some(charge);

@@ -10,11 +10,11 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::Expiry;
 
-/// The expiry alarm is raised when `1 / EXPIRY_WARNING_DIVISOR` of a certificate's validity period
-/// is left. cert-manager and SPIRE renew certificates before that.
-pub(super) const EXPIRY_WARNING_DIVISOR: u32 = 4;
+/// The expiry alarm is raised when `1 / EXPIRY_WARNING_VALIDITY_DIVISOR` of a certificate's
+/// validity period is left. cert-manager and SPIRE renew certificates before that.
+pub(super) const EXPIRY_WARNING_VALIDITY_DIVISOR: u32 = 4;
 /// The alarm for a node's certificate is raised at most 30 days before its expiry.
-const EXPIRY_WARNING_S_MAX: i64 = 30 * 86_400;
+const EXPIRY_WARNING_SECONDS_MAX: i64 = 30 * 86_400;
 
 /// The certificates of a file, and a description of the file for messages.
 pub(super) struct Certificates {
@@ -44,7 +44,7 @@ impl Certificates {
     ///
     /// # Errors
     /// If it is the key of another certificate, or not a usable key.
-    pub(super) fn key(&self, key_what: &str, key: &str) -> Result<PrivateKeyDer<'static>, String> {
+    pub(super) fn parse_matching_key(&self, key_what: &str, key: &str) -> Result<PrivateKeyDer<'static>, String> {
         let Ok(der) = PrivateKeyDer::from_pem_slice(key.as_bytes()) else {
             return Err(if key.contains("ENCRYPTED") {
                 format!(
@@ -113,7 +113,7 @@ impl Certificates {
             Some(Expiry {
                 setting,
                 at_s: end.timestamp(),
-                warning_s: (life_s / i64::from(EXPIRY_WARNING_DIVISOR)).clamp(0, EXPIRY_WARNING_S_MAX),
+                warning_s: (life_s / i64::from(EXPIRY_WARNING_VALIDITY_DIVISOR)).clamp(0, EXPIRY_WARNING_SECONDS_MAX),
                 what: format!("{}: the certificate of {}", self.what, certificate.subject()),
                 date: end.to_string(),
             })
@@ -126,14 +126,14 @@ impl Certificates {
 
     /// Whether one of these certificates has the same key as one of the `others`, or has signed it.
     pub(super) fn signs_or_shares_key_with(&self, others: &Certificates) -> bool {
-        fn parsed(all: &Certificates) -> impl Iterator<Item = X509Certificate<'_>> {
+        fn parse_chain(all: &Certificates) -> impl Iterator<Item = X509Certificate<'_>> {
             all.chain
                 .iter()
                 .filter_map(|one| Some(X509Certificate::from_der(one).ok()?.1))
         }
-        parsed(self).any(|one| {
+        parse_chain(self).any(|one| {
             let key = one.public_key();
-            parsed(others).any(|other| other.public_key() == key || other.verify_signature(Some(key)).is_ok())
+            parse_chain(others).any(|other| other.public_key() == key || other.verify_signature(Some(key)).is_ok())
         })
     }
 
@@ -311,7 +311,7 @@ mod tests {
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &authority).unwrap();
         let own = Certificates::read("tls.cert".into(), &certificate.pem()).unwrap();
-        own.key("tls.key", &key.serialize_pem()).unwrap();
+        own.parse_matching_key("tls.key", &key.serialize_pem()).unwrap();
         let authority = Certificates::read("tls.ca".into(), &authority.pem()).unwrap();
         let needs = CertRequirements {
             peers,
@@ -424,7 +424,7 @@ mod tests {
 
         let upside_down = format!("{}{}", between.pem(), node.pem());
         let own = Certificates::read("tls.cert".into(), &upside_down).unwrap();
-        let wrong = own.key("tls.key", &key.serialize_pem()).unwrap_err();
+        let wrong = own.parse_matching_key("tls.key", &key.serialize_pem()).unwrap_err();
         assert!(wrong.contains("must come first"), "{wrong}");
     }
 
@@ -433,14 +433,14 @@ mod tests {
         let (key, other) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
         let certificate = named(vec![dns(PEER)], "").self_signed(&key).unwrap().pem();
         let own = Certificates::read("tls.cert".into(), &certificate).unwrap();
-        own.key("tls.key", &key.serialize_pem()).unwrap();
+        own.parse_matching_key("tls.key", &key.serialize_pem()).unwrap();
         let table = [
             (other.serialize_pem(), "the key of another certificate"),
             (certificate.clone(), "holds no private key"),
             ("-----BEGIN ENCRYPTED PRIVATE KEY-----".into(), "is encrypted"),
         ];
         for (pem, words) in table {
-            let wrong = own.key("tls.key", &pem).unwrap_err();
+            let wrong = own.parse_matching_key("tls.key", &pem).unwrap_err();
             assert!(wrong.contains(words), "{wrong}");
         }
         let swapped = Certificates::read("tls.cert".into(), &key.serialize_pem());

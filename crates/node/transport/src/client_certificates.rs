@@ -9,7 +9,7 @@ use holdfast_wire::convert::time;
 use parking_lot::Mutex;
 
 use super::PeerCertificate;
-use super::certificates::EXPIRY_WARNING_DIVISOR;
+use super::certificates::EXPIRY_WARNING_VALIDITY_DIVISOR;
 
 const DAY_MS: u64 = 86_400_000;
 /// A certificate is forgotten this long after its last call.
@@ -51,7 +51,7 @@ impl ExpiringCerts {
         let valid_until = certificate.valid_until;
         let life_ms = valid_until.0.saturating_sub(certificate.valid_from.0);
         let is_soon =
-            valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(EXPIRY_WARNING_DIVISOR)));
+            valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(EXPIRY_WARNING_VALIDITY_DIVISOR)));
         // A forwarded call's certificate has no validity dates. The forwarding node tracks its
         // expiry.
         let is_forwarded = valid_until == Millis(u64::MAX);

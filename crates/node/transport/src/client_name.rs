@@ -37,7 +37,7 @@ pub(super) fn client_name(
     // nodes.
     let is_node = dns().any(|name| name == peer_name);
     let host = || {
-        let own = dns().filter(|name| name != peer_name && (is_node || !is_local(name)));
+        let own = dns().filter(|name| name != peer_name && (is_node || !is_loopback_or_wildcard(name)));
         own.min().or_else(|| is_node.then(|| peer_name.to_owned()))
     };
     let uri = || names.valid_uri_names().min().map(str::to_owned);
@@ -46,14 +46,14 @@ pub(super) fn client_name(
         ClientName::Uri => uri().or_else(host),
         ClientName::Upn => {
             let (_, parsed) = X509Certificate::from_der(certificate).map_err(|_| NO_NAME_ERROR)?;
-            principal_name(&parsed).or_else(host).or_else(uri)
+            user_principal_name(&parsed).or_else(host).or_else(uri)
         }
     };
     usual.map_or_else(|| fallback_name(certificate, dns().min()), Ok)
 }
 
 /// Whether this is a loopback or wildcard name or address, which every machine has.
-fn is_local(name: &str) -> bool {
+fn is_loopback_or_wildcard(name: &str) -> bool {
     let is_address = name
         .parse()
         .is_ok_and(|ip: IpAddr| ip.is_loopback() || ip.is_unspecified());
@@ -68,7 +68,7 @@ fn alt_names<'c>(certificate: &'c X509Certificate<'_>) -> impl Iterator<Item = &
 
 /// The user principal name. It gets a prefix (as a common name gets `CN=`) to keep it apart from
 /// other kinds of names, because a CA that has checked one kind may not have checked the other.
-fn principal_name(certificate: &X509Certificate<'_>) -> Option<String> {
+fn user_principal_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = alt_names(certificate).filter_map(|name| match name {
         GeneralName::OtherName(kind, tagged) if kind.to_id_string() == UPN_OID => {
             let (_, text) = <&str>::from_der(Any::from_der(tagged).ok()?.1.data).ok()?;
@@ -91,18 +91,18 @@ fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Res
         GeneralName::IPAddress(bytes) => parse_ip(bytes).map(|ip| ip.to_string()),
         _ => None,
     });
-    let (shared, own): (Vec<String>, Vec<String>) = addresses.partition(|address| is_local(address));
+    let (shared, own): (Vec<String>, Vec<String>) = addresses.partition(|address| is_loopback_or_wildcard(address));
     if let Some(name) = emails.min().or(own.into_iter().min()) {
         return Ok(name);
     }
     let mut all = certificate.subject().iter_common_name();
     let common = all.next().and_then(|name| name.as_str().ok());
     // In Active Directory, a common name is unique only in its container.
-    if all.next().is_some() || principal_name(&certificate).is_some() {
+    if all.next().is_some() || user_principal_name(&certificate).is_some() {
         return Err(AMBIGUOUS_NAME_ERROR);
     }
     let local = local.or(shared.into_iter().min());
-    let common = common.filter(|name| local.is_none() || !is_local(name));
+    let common = common.filter(|name| local.is_none() || !is_loopback_or_wildcard(name));
     common
         .map(|name| format!("CN={name}"))
         .or(local)

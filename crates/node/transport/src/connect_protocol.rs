@@ -131,7 +131,7 @@ where
         .limit
         .map_or(REQUEST_BODY_TIMEOUT, |limit| limit.min(REQUEST_BODY_TIMEOUT));
     let message = match timeout(time_left, read_body(&mut body, bytes_max)).await {
-        Ok(body) => body.and_then(|body| call.to_message(body)),
+        Ok(body) => body.and_then(|body| call.to_grpc_message(body)),
         Err(_) => Err(incomplete_request_error()),
     };
     let message = match message {
@@ -145,8 +145,8 @@ where
     };
     // The request is charged to the pool until its body is dropped.
     drop(body);
-    let _waiting = head.extensions.get::<ClientInfo>().map(|info| info.calls.wait());
-    call.to_grpc(&mut head, began.elapsed());
+    let _waiting = head.extensions.get::<ClientInfo>().map(|info| info.calls.begin_call());
+    call.rewrite_headers_to_grpc(&mut head, began.elapsed());
     let Ok(response) = services
         .call(Request::from_parts(head, Body::new(Full::new(message))))
         .await;
@@ -263,11 +263,11 @@ impl ConnectCall {
             let otherwise = "must be application/json or application/proto, or application/grpc with HTTP/2";
             return Err(HttpRefusal {
                 status: StatusCode::UNSUPPORTED_MEDIA_TYPE,
-                problem: invalid_field(header::CONTENT_TYPE.as_str(), otherwise),
+                problem: invalid_field_error(header::CONTENT_TYPE.as_str(), otherwise),
             });
         };
         if headers.get(VERSION_HEADER).is_some_and(|version| version != "1") {
-            return Err(invalid_field(VERSION_HEADER, "must be 1").into());
+            return Err(invalid_field_error(VERSION_HEADER, "must be 1").into());
         }
         if headers
             .get(header::CONTENT_ENCODING)
@@ -284,7 +284,7 @@ impl ConnectCall {
     }
 
     /// Converts a request body into a framed gRPC message.
-    fn to_message(&self, body: Bytes) -> Result<Bytes, Problem> {
+    fn to_grpc_message(&self, body: Bytes) -> Result<Bytes, Problem> {
         let message: Bytes = match self.codec {
             Codec::Json => self.method.request_from_json(&body)?.into(),
             Codec::Protobuf => body,
@@ -298,7 +298,7 @@ impl ConnectCall {
     }
 
     /// Rewrites the headers into those of a gRPC request. `elapsed` is subtracted from the timeout.
-    fn to_grpc(&self, head: &mut Parts, elapsed: Duration) {
+    fn rewrite_headers_to_grpc(&self, head: &mut Parts, elapsed: Duration) {
         head.version = Version::HTTP_2;
         for name in [
             header::CONNECTION,
@@ -352,7 +352,7 @@ impl ConnectCall {
     }
 }
 
-fn invalid_field(field: &str, otherwise: &str) -> Problem {
+fn invalid_field_error(field: &str, otherwise: &str) -> Problem {
     Problem::invalid(vec![FieldViolation::new(field, otherwise)])
 }
 
@@ -367,7 +367,7 @@ fn parse_timeout(headers: &HeaderMap) -> Result<Option<Duration>, Problem> {
         .filter(|text| (1..=10).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit()));
     match digits.and_then(|digits| digits.parse().ok()) {
         Some(ms) => Ok(Some(Duration::from_millis(ms))),
-        None => Err(invalid_field(
+        None => Err(invalid_field_error(
             TIMEOUT_HEADER,
             "must be milliseconds, with at most ten digits",
         )),

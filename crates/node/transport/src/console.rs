@@ -52,13 +52,13 @@ pub(super) fn router<P: Probe>(probe: P) -> Router {
     PAGE_FILES
         .into_iter()
         .fold(Router::new(), |router, (path, media_type, content)| {
-            router.route(path, get(move || async move { asset(media_type, content) }))
+            router.route(path, get(move || async move { asset_response(media_type, content) }))
         })
         .route("/overview.json", data(false))
         .route("/history.json", data(true))
 }
 
-fn asset(media_type: &'static str, content: &'static str) -> Response {
+fn asset_response(media_type: &'static str, content: &'static str) -> Response {
     (page_headers(media_type), content).into_response()
 }
 

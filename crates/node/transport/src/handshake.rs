@@ -27,7 +27,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::accept::{Connection, Connections};
 use super::ready_connection::{ReadyConnection, TlsConnection, address_of};
-use super::tls::{Audience, Tls};
+use super::tls::{PortAudience, Tls};
 use super::verifiers::parse_cert;
 
 /// The first byte of a TLS handshake.
@@ -45,7 +45,7 @@ const HTTP1_REFUSAL: &[u8] = b"HTTP/1.1 400 Bad Request\r\n\
 #[derive(Clone)]
 pub(super) struct PortTls {
     pub(super) tls: Tls,
-    pub(super) audience: Audience,
+    pub(super) audience: PortAudience,
 }
 
 impl PortTls {

@@ -18,7 +18,7 @@ use super::PeerCertificate;
 use super::accept::{Connection, WaitingCalls};
 use super::buffers::ConnectionBuffers;
 use super::handshake::{Handshakes, PortTls};
-use super::tls::{Audience, PortConfig};
+use super::tls::{PortAudience, PortConfig};
 use super::tokens::BadSignatureCount;
 use super::verifiers::expiry;
 
@@ -55,7 +55,7 @@ impl TlsConnection {
         };
         let what = if !is_trusted {
             "is no longer accepted by the CAs in use"
-        } else if *audience == Audience::Peers && tls.is_revoked(&presented.serial) {
+        } else if *audience == PortAudience::Peers && tls.is_revoked(&presented.serial) {
             // Only the peer port checks revocation here. The other ports check it for each call, so
             // that the call's error can say so.
             "is revoked"
@@ -83,7 +83,7 @@ impl TlsConnection {
         if let Some([first, rest @ ..]) = self.stream.get_ref().1.peer_certificates() {
             // A peer's certificate is checked against the time at which the connection began, so
             // that its expiry does not disconnect all nodes at once.
-            let at = if self.security.audience == Audience::Peers {
+            let at = if self.security.audience == PortAudience::Peers {
                 self.began
             } else {
                 now

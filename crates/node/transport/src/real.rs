@@ -28,7 +28,7 @@ use super::buffers::{AccountingLayer, CLIENT_HTTP2_WINDOW_BYTES, Pool};
 use super::connect_protocol::ConnectLayer;
 use super::handshake::{Handshakes, PortTls, shared_connection_stream};
 use super::ready_connection::ClientInfo;
-use super::tls::Audience;
+use super::tls::PortAudience;
 use super::tonic_errors::TonicErrorsLayer;
 use super::{Health, PeerCertificate, Probe, Tls, TransportError, http};
 
@@ -101,9 +101,9 @@ impl Listener {
             security: tls.map(|tls| PortTls {
                 tls: tls.clone(),
                 audience: match port {
-                    "peer" => Audience::Peers,
-                    "metrics" => Audience::Observers,
-                    _ => Audience::Public,
+                    "peer" => PortAudience::Peers,
+                    "metrics" => PortAudience::Observers,
+                    _ => PortAudience::Public,
                 },
             }),
             address,
@@ -184,10 +184,10 @@ fn server_builder(message_bytes_max: Option<usize>) -> Server<PortLayers> {
 /// sent GOAWAY, so that clients find new nodes behind a load balancer or a name with several
 /// addresses. Work in progress on the connection is finished, even a stream that takes a day.
 pub fn with_max_connection_age(server: Server<PortLayers>) -> Server<PortLayers> {
-    with_age_limit(server, CONNECTION_AGE_MAX)
+    with_jittered_connection_age(server, CONNECTION_AGE_MAX)
 }
 
-fn with_age_limit(server: Server<PortLayers>, age: Duration) -> Server<PortLayers> {
+fn with_jittered_connection_age(server: Server<PortLayers>, age: Duration) -> Server<PortLayers> {
     // Jitter keeps nodes that started together from losing their clients together.
     server.max_connection_age(age.mul_f64(rand::random_range(0.9..1.1)))
 }
@@ -224,7 +224,7 @@ pub async fn serve_clients(
         let until = {
             let lifecycle = lifecycle.clone();
             async move {
-                lifecycle.clients_should_leave(GOAWAY_INTERVAL).await;
+                lifecycle.wait_until_clients_should_leave(GOAWAY_INTERVAL).await;
                 drop(accepts);
             }
         };
@@ -447,7 +447,7 @@ mod tests {
             .await
             .unwrap();
         let address = listener.address();
-        let mut router = with_age_limit(public_server(4_096), Duration::from_millis(100));
+        let mut router = with_jittered_connection_age(public_server(4_096), Duration::from_millis(100));
         let router = router.add_service(Health::default().service());
         tokio::spawn(serve_grpc(router, listener, std::future::pending()));
         let socket = tokio::net::TcpStream::connect(address).await.unwrap();

@@ -54,7 +54,7 @@ struct TlsState {
 
 /// The kind of peer that connects to a port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Audience {
+pub(super) enum PortAudience {
     /// Clients and operators.
     Public,
     /// Other nodes, which always need a certificate.
@@ -127,7 +127,7 @@ impl LoadedCertificates {
     fn new(files: PemFiles, section: &TlsSection) -> Result<Self, String> {
         let file = |setting: &str, path: &Path| format!("{setting} ({})", path.display());
         let own = Certificates::read(file("tls.cert", &section.cert), &files.certificate)?;
-        let key = own.key(&file("tls.key", &section.key), &files.key)?;
+        let key = own.parse_matching_key(&file("tls.key", &section.key), &files.key)?;
         let authority = match (&section.ca, &files.authority) {
             (Some(path), Some(pem)) => Some(Certificates::read(file("tls.ca", path), pem)?),
             _ => None,
@@ -145,7 +145,7 @@ impl LoadedCertificates {
             ));
         }
         let for_port = |audience, protocols: &[&str]| {
-            let clients = client_authority.as_ref().filter(|_| audience != Audience::Peers);
+            let clients = client_authority.as_ref().filter(|_| audience != PortAudience::Peers);
             let trusted: Vec<_> = authority.iter().chain(clients).collect();
             let verifier = client_verifier(&own, &trusted, audience, section)?;
             let mut config = server_config(&own, &key, verifier.clone())?;
@@ -158,9 +158,9 @@ impl LoadedCertificates {
                 authority_ends,
             }))
         };
-        let public = for_port(Audience::Public, &["h2", "http/1.1"])?;
-        let peers = for_port(Audience::Peers, &["h2"])?;
-        let observers = for_port(Audience::Observers, &["http/1.1"])?;
+        let public = for_port(PortAudience::Public, &["h2", "http/1.1"])?;
+        let peers = for_port(PortAudience::Peers, &["h2"])?;
+        let observers = for_port(PortAudience::Observers, &["http/1.1"])?;
         Ok(LoadedCertificates {
             files,
             own,
@@ -187,16 +187,16 @@ fn root_store(authorities: &[CertificateDer<'static>]) -> Arc<RootCertStore> {
 fn client_verifier(
     own: &Certificates,
     trusted: &[&Certificates],
-    audience: Audience,
+    audience: PortAudience,
     section: &TlsSection,
 ) -> Result<Arc<dyn ClientCertVerifier>, String> {
     let Some(authority) = trusted.first() else {
         return Ok(WebPkiClientVerifier::no_client_auth());
     };
     let required = match audience {
-        Audience::Public => section.require_client_cert,
-        Audience::Peers => true,
-        Audience::Observers => false,
+        PortAudience::Public => section.require_client_cert,
+        PortAudience::Peers => true,
+        PortAudience::Observers => false,
     };
     let trusting = |authorities: &[CertificateDer<'static>]| {
         let mut verifier = WebPkiClientVerifier::builder_with_provider(
@@ -220,7 +220,7 @@ fn client_verifier(
         of_nodes: trusting(&authority.chain)?,
         of_clients: of_clients.collect::<Result<_, String>>()?,
         node_names: own_name.into_iter().chain([section.peer_name.clone()]).collect(),
-        calls_check_dates: audience != Audience::Peers,
+        calls_check_dates: audience != PortAudience::Peers,
     }))
 }
 
@@ -260,7 +260,7 @@ impl Tls {
                 message,
             })?;
         Ok(Some(Tls(Arc::new(TlsState {
-            needs: requirements(config, &section),
+            needs: certificate_requirements(config, &section),
             revoked: RevokedSerials::default(),
             expiring: ExpiringCerts::new(section.client_warning_days),
             logged: LogLimiter::default(),
@@ -485,12 +485,12 @@ impl Tls {
     }
 
     /// The current TLS configuration for a port with this audience.
-    pub(super) fn port_config(&self, audience: Audience) -> Arc<PortConfig> {
+    pub(super) fn port_config(&self, audience: PortAudience) -> Arc<PortConfig> {
         let in_use = self.current_certificates();
         match audience {
-            Audience::Public => in_use.public.clone(),
-            Audience::Peers => in_use.peers.clone(),
-            Audience::Observers => in_use.observers.clone(),
+            PortAudience::Public => in_use.public.clone(),
+            PortAudience::Peers => in_use.peers.clone(),
+            PortAudience::Observers => in_use.observers.clone(),
         }
     }
 
@@ -527,7 +527,7 @@ impl Tls {
 }
 
 /// What other nodes and clients require of this node's certificate.
-fn requirements(config: &Config, section: &TlsSection) -> CertRequirements {
+fn certificate_requirements(config: &Config, section: &TlsSection) -> CertRequirements {
     let members = &config.cluster.initial_members;
     let host = |address: &str| {
         let (host, _) = address.rsplit_once(':')?;

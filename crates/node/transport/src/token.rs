@@ -29,13 +29,13 @@ impl Token {
         }
     }
 
-    pub(super) fn has_published_key(&self) -> bool {
+    pub(super) fn is_key_still_published(&self) -> bool {
         self.trust.strong_count() > 0
     }
 
     /// Refuses the token once it has expired, or its issuer has withdrawn its key.
     pub fn check(&self, now: Millis) -> Result<(), Problem> {
-        if !self.has_published_key() {
+        if !self.is_key_still_published() {
             // Report `TokenExpired`, because it makes the client libraries retry with a newer
             // token.
             let why = "the token has ended, because its issuer has withdrawn its key; use a new one";
@@ -54,6 +54,6 @@ pub(super) fn require_unexpired(expires: Millis, now: Millis) -> Result<(), Prob
 }
 
 /// The refusal of a token. `cause` is one word, for programs and the audit log.
-pub(super) fn invalid(cause: &str, what: impl Display) -> Problem {
+pub(super) fn invalid_token_error(cause: &str, what: impl Display) -> Problem {
     Problem::new(Reason::TokenInvalid, format!("the token {what}")).fact("cause", cause)
 }

@@ -22,7 +22,7 @@ use tonic::metadata::MetadataMap;
 
 use self::claims::Claims;
 use self::issuer::{Issuer, Key};
-use super::token::{Token, invalid, require_unexpired};
+use super::token::{Token, invalid_token_error, require_unexpired};
 
 /// Maximum number of cached tokens. Each takes less than 500 bytes.
 const CACHED_TOKENS_MAX: usize = 20_000;
@@ -83,17 +83,17 @@ impl Tokens {
                 text.trim_ascii()
             }
             _ => {
-                return Err(invalid(
+                return Err(invalid_token_error(
                     "format",
                     "must be in one header, `authorization` or `holdfast-authorization`, as `Bearer TOKEN`",
                 ));
             }
         };
         if text.len() > TOKEN_BYTES_MAX {
-            return Err(invalid("size", format!("has more than {TOKEN_BYTES_MAX} bytes")));
+            return Err(invalid_token_error("size", format!("has more than {TOKEN_BYTES_MAX} bytes")));
         }
         let hash = blake3::hash(text);
-        if let Some(known) = self.known.get(&hash).filter(|known| known.has_published_key()) {
+        if let Some(known) = self.known.get(&hash).filter(|known| known.is_key_still_published()) {
             return Ok(Some(known));
         }
         let token = Arc::new(self.verify(text, wrong, now)?);
@@ -105,13 +105,13 @@ impl Tokens {
         let claims = Claims::decode_unverified(text)?;
         let header = jsonwebtoken::decode_header(text).ok();
         let Some(header) = header.filter(|header| header.alg.family() != AlgorithmFamily::Hmac) else {
-            return Err(invalid(
+            return Err(invalid_token_error(
                 "algorithm",
                 "must be signed with RSA, ES256, ES384 or EdDSA",
             ));
         };
         if header.crit.is_some() {
-            return Err(invalid(
+            return Err(invalid_token_error(
                 "format",
                 "has extensions in `crit`, which Holdfast does not know",
             ));
@@ -128,11 +128,11 @@ impl Tokens {
     fn issuer_of(&self, claims: &Claims) -> Result<&Issuer, Problem> {
         let named = || self.issuers.iter().filter(|one| claims.is_from(&one.section));
         let Some(first) = named().next() else {
-            return Err(invalid("issuer", "is from an issuer that is not in tls.issuers"));
+            return Err(invalid_token_error("issuer", "is from an issuer that is not in tls.issuers"));
         };
-        let found = named().find(|one| claims.has("aud", &one.section.audience));
+        let found = named().find(|one| claims.claim_contains("aud", &one.section.audience));
         found.ok_or_else(|| {
-            invalid(
+            invalid_token_error(
                 "audience",
                 format!("lacks the audience {:?}", first.section.audience),
             )
@@ -182,6 +182,6 @@ fn signing_key(
         // Fetch the issuer's keys again: it may have a new key with the same key ID, or without an
         // ID.
         issuer.request_fetch();
-        invalid("signature", "has a wrong signature")
+        invalid_token_error("signature", "has a wrong signature")
     })
 }

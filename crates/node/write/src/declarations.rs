@@ -47,7 +47,7 @@ pub async fn check(
         the collection and declare it again once it has no items";
     const LEFTOVER_ITEMS_ERROR: &str = "needs a collection without items, but a dropped one of this name still has some; \
         choose a new name, or declare it as it was and delete them";
-    const UNEXPIRING_ITEMS_ERROR: &str =
+    const NON_EXPIRING_ITEMS_ERROR: &str =
         "cannot be withdrawn or dropped while items may never expire; delete them first";
     let refuse =
         |name, field, why| Err(Rejection::Invalid(vec![collection_violation(name, field, why)]).into());
@@ -84,7 +84,7 @@ pub async fn check(
     let is_withdrawn =
         |name: &&String| is_declared(&realm.config, name) && !is_declared(after, name) && has_own(name);
     if let Some(name) = realm.config.collections.keys().find(is_withdrawn) {
-        return refuse(name, "no_personal_data", UNEXPIRING_ITEMS_ERROR);
+        return refuse(name, "no_personal_data", NON_EXPIRING_ITEMS_ERROR);
     }
     if new.is_empty() {
         return Ok(());

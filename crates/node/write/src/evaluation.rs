@@ -63,7 +63,7 @@ pub(crate) fn evaluate_on_rows(
     };
     Ok(match accounts::evaluate(rows, &context, request) {
         Ok(Evaluation::Propose(plan)) => Ok(*plan),
-        Ok(Evaluation::Replay(record)) => Err(replayed_answer(rows, request, record)?),
+        Ok(Evaluation::Replay(record)) => Err(answer_for_retry(rows, request, record)?),
         Err(EvaluateError::Rejected(rejection)) => Err(NoPlanReason::Rejected(rejection)),
         Err(EvaluateError::Inconsistent(what)) => Err(NoPlanReason::Inconsistent(what)),
         Err(EvaluateError::View(error)) => return Err(error),
@@ -73,7 +73,7 @@ pub(crate) fn evaluate_on_rows(
 impl NoPlanReason {
     /// The metric label and the answer for a request without a plan. Fails if the request could not
     /// be evaluated.
-    pub(crate) fn answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
+    pub(crate) fn into_label_and_answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
         match self {
             NoPlanReason::Replayed(answer) => Ok(("replayed", *answer)),
             NoPlanReason::Rejected(rejection) => {
@@ -120,7 +120,7 @@ pub(crate) fn require_rights(
 /// Refuses a new write by a caller whose writes an operator has stopped. A retry of an executed
 /// request does not get here, and so still gets its result. Internal requests have no request ID,
 /// and are exempt.
-pub(crate) fn refuse_stopped_caller(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
+pub(crate) fn refuse_if_caller_writes_stopped(rules: &AccessRules, request: &Request) -> Result<(), Problem> {
     let caller = request.caller.as_str();
     if !rules.stopped.contains_key(caller)
         || request.request_id.is_none()
@@ -175,7 +175,7 @@ fn split_outcome(
 
 /// Builds the answer to a retry of a request that was already executed. The answer's log index is
 /// filled in later.
-fn replayed_answer(
+fn answer_for_retry(
     rows: &RowView,
     request: &Request,
     record: accounts::RequestRecord,

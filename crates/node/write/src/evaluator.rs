@@ -134,7 +134,7 @@ fn realm_owned_item<'r>(request: &'r Request, realm: &Realm) -> Option<&'r ItemP
 }
 
 /// A realm, and the cached flag that says whether it has ever had an account.
-type RealmWithAccountFlag = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
+type RealmWithHadAccountsFlag = (Arc<Versioned<Realm>>, Option<Arc<AtomicBool>>);
 
 impl Evaluator {
     /// The applied state, overlaid with the entries in flight. `tip` is the state after those
@@ -171,14 +171,14 @@ impl Evaluator {
     }
 
     /// Evaluates the requests that have no result yet, on the rows that are in memory.
-    pub(super) fn compute(&self, requests: &[Request], readings: &mut [Reading<EvaluationResult>]) {
+    pub(super) fn evaluate_pending(&self, requests: &[Request], readings: &mut [Reading<EvaluationResult>]) {
         for (request, reading) in requests.iter().zip(readings) {
             yield_cpu();
             if !self.prefetch_realm_items(request, reading)
                 && !self.probe_for_uncached_login_rows(request, reading)
             {
                 reading.compute(&self.applied, |rows| {
-                    self.evaluate(request, self.rules(request.realm), rows)
+                    self.evaluate(request, self.realm_with_pending_changes(request.realm), rows)
                 });
             }
         }
@@ -194,7 +194,7 @@ impl Evaluator {
             other if other.transaction().is_some_and(|one| one.by_key) => &[],
             _ => return false,
         };
-        let Ok((realm, _)) = self.rules(request.realm) else {
+        let Ok((realm, _)) = self.realm_with_pending_changes(request.realm) else {
             return false;
         };
         let single = realm_owned_item(request, &realm.value);
@@ -220,7 +220,7 @@ impl Evaluator {
         let (Operation::RecordLogin(login), true) = (&request.operation, reading.is_new()) else {
             return false;
         };
-        let Ok((realm, _)) = self.rules(request.realm) else {
+        let Ok((realm, _)) = self.realm_with_pending_changes(request.realm) else {
             return false;
         };
         let id = || request.account.clone();
@@ -250,7 +250,7 @@ impl Evaluator {
     }
 
     /// Fetches the uncached rows from disk. Returns whether there were any.
-    pub(super) async fn fetch(&self, readings: &mut [Reading<EvaluationResult>]) -> Result<bool, Failure> {
+    pub(super) async fn fetch_uncached_rows(&self, readings: &mut [Reading<EvaluationResult>]) -> Result<bool, Failure> {
         let has_guesses = readings.iter().any(Reading::has_unfetched_rows);
         let fetched = reading::fetch(&*self.applied, readings).await;
         fetched.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
@@ -266,8 +266,8 @@ impl Evaluator {
     ) -> Result<(), Failure> {
         let moved = reading.move_to(&*self.view);
         moved.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
-        let rules = self.rules(request.realm);
-        let inputs = self.inputs(&rules);
+        let rules = self.realm_with_pending_changes(request.realm);
+        let inputs = self.current_inputs(&rules);
         reading.drop_result_if(|early| {
             !early.is_valid_at(&inputs, request) || unlucky!("write.early-evaluation-dropped")
         });
@@ -278,7 +278,7 @@ impl Evaluator {
         Ok(())
     }
 
-    fn inputs(&self, rules: &Result<RealmWithAccountFlag, Failure>) -> EvaluationInputs {
+    fn current_inputs(&self, rules: &Result<RealmWithHadAccountsFlag, Failure>) -> EvaluationInputs {
         let log_clock = self.state.stamp.millis();
         EvaluationInputs {
             term: self.term,
@@ -293,10 +293,10 @@ impl Evaluator {
     fn evaluate(
         &self,
         request: &Request,
-        rules: Result<RealmWithAccountFlag, Failure>,
+        rules: Result<RealmWithHadAccountsFlag, Failure>,
         rows: Arc<dyn View>,
     ) -> EvaluationResult {
-        let inputs = self.inputs(&rules);
+        let inputs = self.current_inputs(&rules);
         let decide = || {
             let (realm, inhabited) = rules?;
             // Expiry and erasures still run in a deleted realm, until its purge begins.
@@ -362,7 +362,7 @@ impl Evaluator {
     }
 
     /// The realm, including changes that are proposed but not yet applied.
-    fn rules(&self, number: RealmNumber) -> Result<RealmWithAccountFlag, Failure> {
+    fn realm_with_pending_changes(&self, number: RealmNumber) -> Result<RealmWithHadAccountsFlag, Failure> {
         let shard = &*self.shard;
         let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
         let is_changed = self

@@ -78,7 +78,7 @@ pub async fn ensure_feature(writer: &Writer, feature: Feature, deadline: Deadlin
         return Ok(());
     }
     let level = feature.level();
-    require_initial_feature(&writer.shard, feature)?;
+    require_in_initial_level(&writer.shard, feature)?;
     // These rare steps are boxed, so that they do not enlarge the future of every change.
     Box::pin(wait_for_level_support(writer, level, Duration::MAX, deadline)).await?;
     Box::pin(raise(&writer.shard, level, deadline)).await
@@ -99,13 +99,13 @@ pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadli
     if shard.has(feature) {
         return Ok(());
     }
-    require_initial_feature(shard, feature)
+    require_in_initial_level(shard, feature)
 }
 
 /// Fails unless the feature level that the cluster was created with allows this feature. An
 /// incomplete bootstrap gets its own error, because until then a new cluster looks like one created
 /// by the first release.
-fn require_initial_feature(shard: &Shard, feature: Feature) -> Result<(), Failure> {
+fn require_in_initial_level(shard: &Shard, feature: Feature) -> Result<(), Failure> {
     if !realms::is_bootstrapped(shard, &*shard.group.view())? {
         return Err(realms::not_bootstrapped());
     }

@@ -88,7 +88,7 @@ impl Job {
     }
 
     /// Sends the answers, with `index` as the log index at which they took effect.
-    pub(crate) fn answer_at_index(self, index: u64, answers: Vec<Answer>) {
+    pub(crate) fn finish_at_log_index(self, index: u64, answers: Vec<Answer>) {
         let at_index = |answer: Answer| answer.map(|done| Done { index, ..done });
         self.finish(answers.into_iter().map(at_index).collect());
     }
@@ -112,7 +112,7 @@ pub(crate) struct RawMutation {
 
 impl RawMutation {
     /// The index of the first guard that does not hold. Fails if a row cannot be read.
-    pub(crate) fn failed_guard(mutation: &Mutation, view: Arc<dyn View>) -> Result<Option<u32>, String> {
+    pub(crate) fn first_failed_guard(mutation: &Mutation, view: Arc<dyn View>) -> Result<Option<u32>, String> {
         // No early return: reading all guards lets their uncached rows be fetched together.
         let mut failed = None;
         for (at, guard) in (0..).zip(&mutation.guards) {

@@ -101,7 +101,7 @@ impl Writer {
 
     /// The number of writes that wait to be evaluated or proposed.
     pub fn waiting(&self) -> usize {
-        self.latches.waiting() + self.queue.waiting()
+        self.latches.waiting_count() + self.queue.waiting_count()
     }
 }
 
@@ -171,7 +171,7 @@ async fn submit_job(
             writer.node.budget.record_write(began.elapsed());
         }
     };
-    let early = tokio::time::timeout(deadline.remaining(), preparation::evaluate(writer, requests)).await;
+    let early = tokio::time::timeout(deadline.remaining(), preparation::evaluate_speculatively(writer, requests)).await;
     let (requests, early) = early
         .inspect_err(|_| count())
         .map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;

@@ -23,7 +23,7 @@ use super::queue::QueueItem;
 /// much.
 const QUEUED_ROW_BYTES_MAX: usize = 32 * 1024 * 1024;
 /// How many jobs may exceed [`QUEUED_ROW_BYTES_MAX`] at a time.
-const OVER_LIMIT_JOBS_MAX: usize = 8;
+const JOBS_OVER_ROW_BUDGET_MAX: usize = 8;
 
 /// Limits the memory for rows held by queued requests. Admission does not cover it, because a small
 /// request may read a record of a MiB.
@@ -36,7 +36,7 @@ impl QueuedRowBudget {
     pub(super) fn new() -> Self {
         QueuedRowBudget {
             bytes: Arc::new(Semaphore::new(QUEUED_ROW_BYTES_MAX)),
-            over_limit_jobs: Arc::new(Semaphore::new(OVER_LIMIT_JOBS_MAX)),
+            over_limit_jobs: Arc::new(Semaphore::new(JOBS_OVER_ROW_BUDGET_MAX)),
         }
     }
 }
@@ -52,7 +52,7 @@ pub(crate) struct SpeculativeEvaluations {
 
 /// Evaluates requests on the applied state. If there is no memory for their rows, the rest is left
 /// to the sequencer. Bulk work is evaluated on the bulk threads.
-pub(super) async fn evaluate(
+pub(super) async fn evaluate_speculatively(
     writer: &Writer,
     mut requests: Vec<Request>,
 ) -> Result<(Vec<Request>, SpeculativeEvaluations), Failure> {
@@ -72,7 +72,7 @@ pub(super) async fn evaluate(
                 Vec<Request>,
                 SpeculativeEvaluations,
             )| {
-                evaluator.compute(&requests[from..to], &mut early.readings[from..to]);
+                evaluator.evaluate_pending(&requests[from..to], &mut early.readings[from..to]);
             };
             if is_bulk {
                 // Boxed, so that ordinary writes do not reserve memory for the bulk path's future.
@@ -81,7 +81,7 @@ pub(super) async fn evaluate(
                 compute(&mut state);
             }
             (evaluator, requests, early) = state;
-            if !evaluator.fetch(&mut early.readings[from..to]).await? {
+            if !evaluator.fetch_uncached_rows(&mut early.readings[from..to]).await? {
                 break;
             }
         }
@@ -102,10 +102,10 @@ pub(super) async fn evaluate(
 }
 
 /// Prefetches the rows that a mutation's preconditions refer to, then queues the mutation.
-pub(super) async fn enqueue(writer: &Writer, mut rows: Box<RawMutation>) {
+pub(super) async fn prefetch_and_enqueue(writer: &Writer, mut rows: Box<RawMutation>) {
     let view = writer.shard.group.view();
     let RawMutation { mutation, guards, .. } = &mut *rows;
-    let check = |_, view| RawMutation::failed_guard(mutation, view);
+    let check = |_, view| RawMutation::first_failed_guard(mutation, view);
     let read = match guards.move_to(&*view) {
         Ok(()) => reading::complete(&view, std::slice::from_mut(guards), check).await,
         Err(error) => Err(error),
@@ -126,12 +126,12 @@ pub(super) fn unreadable_rows_error() -> ProposeError {
 }
 
 /// Fetches the rows that the sequencer did not find in memory, then queues the job again.
-pub(super) fn defer_and_fetch(writer: &Arc<Writer>, waiting: QueueItem) {
+pub(super) fn fetch_rows_and_requeue(writer: &Arc<Writer>, waiting: QueueItem) {
     reached!("sequencer.set-aside");
     let writer = writer.clone();
     tokio::spawn(async move {
         let mut job = match waiting {
-            QueueItem::RawMutation(rows) => return enqueue(&writer, rows).await,
+            QueueItem::RawMutation(rows) => return prefetch_and_enqueue(&writer, rows).await,
             QueueItem::Job(job) => job,
         };
         let early = &mut job.early;

@@ -65,7 +65,7 @@ pub(super) async fn propose(
             term,
             answer,
         };
-        preparation::enqueue(writer, Box::new(rows)).await;
+        preparation::prefetch_and_enqueue(writer, Box::new(rows)).await;
         let why = "this node is stopping".into();
         return outcome.await.unwrap_or(Err(ProposeError::Unknown { why }));
     }

@@ -47,12 +47,12 @@ impl QueueItem {
 pub(crate) type PauseRequest = oneshot::Sender<oneshot::Sender<()>>;
 
 /// A queued item, and when it was added.
-type TimedItem = (QueueItem, Instant);
+type ItemWithEnqueueTime = (QueueItem, Instant);
 
 /// The sequencer's input. Every job holds a permit, so admission bounds the channels.
 pub(crate) struct Queue {
-    single: mpsc::UnboundedSender<TimedItem>,
-    imports: mpsc::UnboundedSender<TimedItem>,
+    single: mpsc::UnboundedSender<ItemWithEnqueueTime>,
+    imports: mpsc::UnboundedSender<ItemWithEnqueueTime>,
     pauses: mpsc::UnboundedSender<PauseRequest>,
     receiver: Mutex<Option<(QueueReceiver, mpsc::UnboundedReceiver<PauseRequest>)>>,
     /// Number of changes in the queue.
@@ -85,7 +85,7 @@ impl Queue {
     }
 
     /// Number of changes that wait, to be evaluated or to be proposed.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn waiting_count(&self) -> usize {
         self.length.load(Ordering::Relaxed) + self.evaluated.load(Ordering::Relaxed)
     }
 
@@ -114,15 +114,15 @@ impl Queue {
     }
 
     /// Takes the receivers for items and for pause requests. `None` after the first call.
-    pub(crate) fn receiver(&self) -> Option<(QueueReceiver, mpsc::UnboundedReceiver<PauseRequest>)> {
+    pub(crate) fn take_receivers(&self) -> Option<(QueueReceiver, mpsc::UnboundedReceiver<PauseRequest>)> {
         self.receiver.lock().take()
     }
 }
 
 /// The receiving end of the queue.
 pub(crate) struct QueueReceiver {
-    single: mpsc::UnboundedReceiver<TimedItem>,
-    imports: mpsc::UnboundedReceiver<TimedItem>,
+    single: mpsc::UnboundedReceiver<ItemWithEnqueueTime>,
+    imports: mpsc::UnboundedReceiver<ItemWithEnqueueTime>,
     length: Arc<AtomicUsize>,
     /// How many non-import writes may still be dequeued before the next import items.
     others_due: usize,
@@ -154,7 +154,7 @@ impl QueueReceiver {
     }
 
     /// Updates the counters for a dequeued item.
-    fn record_dequeue(&mut self, (waiting, since): TimedItem) -> QueueItem {
+    fn record_dequeue(&mut self, (waiting, since): ItemWithEnqueueTime) -> QueueItem {
         let changes = waiting.len();
         self.length.fetch_sub(changes, Ordering::Relaxed);
         self.others_due = match waiting.is_import() {
@@ -207,8 +207,8 @@ mod tests {
     #[tokio::test]
     async fn single_changes_overtake_the_items_of_an_import() {
         let queue = Queue::new();
-        let mut receiver = queue.receiver().unwrap().0;
-        assert!(queue.receiver().is_none());
+        let mut receiver = queue.take_receivers().unwrap().0;
+        assert!(queue.take_receivers().is_none());
         let import = Operation::Import {
             mode: ImportMode::Create,
             account: NewAccount::default(),
@@ -221,15 +221,15 @@ mod tests {
         for number in 10..13 {
             queue.push(job(&[number], &create));
         }
-        assert_eq!(queue.waiting(), 9);
+        assert_eq!(queue.waiting_count(), 9);
         let mut order = Vec::new();
         while let Some(QueueItem::Job(job)) = receiver.try_next() {
             order.push(job.requests[0].account.as_str().to_owned());
         }
         assert_eq!(order, ["0", "10", "11", "2", "12", "4"]);
-        assert_eq!(queue.waiting(), 0);
+        assert_eq!(queue.waiting_count(), 0);
         queue.set_unproposed_count(9);
-        assert_eq!(queue.waiting(), 9);
+        assert_eq!(queue.waiting_count(), 9);
         queue.push(job(&[20], &create));
         assert!(receiver.next().await.is_some());
     }

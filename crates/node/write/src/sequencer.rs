@@ -89,7 +89,7 @@ enum SequencerEvent {
 
 /// Runs until the node stops.
 pub async fn run(writer: Arc<Writer>) {
-    let Some((mut queue, mut pauses)) = writer.queue.receiver() else {
+    let Some((mut queue, mut pauses)) = writer.queue.take_receivers() else {
         return;
     };
     let mut leadership = writer.shard.group.leadership();
@@ -99,7 +99,7 @@ pub async fn run(writer: Arc<Writer>) {
     let mut wanted: Option<PauseRequest> = None;
     loop {
         let (term, length) = (chain.term, chain.outcomes.len());
-        let evaluated = next.as_ref().map_or(0, Entry::evaluations);
+        let evaluated = next.as_ref().map_or(0, Entry::evaluation_count);
         let has_room = wanted.is_none() && next.as_ref().is_none_or(|entry| !entry.is_full());
         // If the entry's group-commit delay has already expired, wake up at once to propose it,
         // instead of waiting for another event.
@@ -142,7 +142,7 @@ pub async fn run(writer: Arc<Writer>) {
             }
         };
         if is_over {
-            chain.end();
+            chain.end_chain();
             // The unproposed entry was evaluated on top of entries that are no longer in flight, so
             // it is invalid.
             if let Some(entry) = next.take() {
@@ -154,7 +154,7 @@ pub async fn run(writer: Arc<Writer>) {
         }
         writer
             .queue
-            .set_unproposed_count(next.as_ref().map_or(0, Entry::evaluations));
+            .set_unproposed_count(next.as_ref().map_or(0, Entry::evaluation_count));
         if let Some(wanted) = wanted.take_if(|_| next.is_none() && chain.outcomes.is_empty()) {
             pause_sequencer(wanted).await;
         }
@@ -217,7 +217,7 @@ async fn fill_entry<'c>(
 fn begin_entry<'c>(writer: &'c Arc<Writer>, chain: &mut InFlightEntries) -> Result<Entry<'c>, Failure> {
     let term = proposal::leader_term(&writer.shard)?;
     if chain.term != term {
-        chain.end();
+        chain.end_chain();
     }
     Entry::begin(writer, chain, term)
 }
@@ -263,7 +263,7 @@ async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut InFlightEntries, entr
     }
     EvaluatedItem::enter_stage(&prepared, Stage::Commit);
     let outcome = if prepared.iter().all(EvaluatedItem::is_job) && unlucky!("sequencer.entry-refused") {
-        injected_refusal().boxed()
+        simulate_refused_proposal().boxed()
     } else {
         let encoded = EncodedCommand(command::encode(&command));
         writer.shard.group.propose_in_order(encoded, term).await
@@ -274,13 +274,13 @@ async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut InFlightEntries, entr
         written,
         prepared.iter().filter(|one| one.is_interactive()).count(),
     );
-    tokio::spawn(answer_entry(writer.clone(), prepared, tally, outcome, settle));
+    tokio::spawn(answer_entry_requests(writer.clone(), prepared, tally, outcome, settle));
 }
 
 /// Answers the requests of an entry once its proposal has succeeded, failed or timed out. This is a
 /// separate task, so the answers wait neither for the evaluation of the next requests nor for the
 /// outcomes of earlier entries.
-async fn answer_entry(
+async fn answer_entry_requests(
     writer: Arc<Writer>,
     prepared: Vec<EvaluatedItem>,
     tally: OutcomeCounts,
@@ -347,7 +347,7 @@ async fn answer_after_read_barrier(
         match &confirmed {
             Ok(point) if point.term == Some(term) => {
                 reached!("sequencer.answer-confirmed");
-                job.answer_at_index(point.index, answers);
+                job.finish_at_log_index(point.index, answers);
             }
             Ok(_) => requeue_job(&writer, job),
             Err(error) => job.fail(Failure::no_leader(error)),
@@ -370,7 +370,7 @@ fn requeue_job(writer: &Writer, mut job: Box<Job>) {
 /// Simulates Raft refusing an entry. Raft may refuse one entry and accept the next, if this node
 /// briefly cannot act as the leader. That is rare, so the simulation injects it. The refusal is
 /// delayed, so that the next entry is evaluated before it is known.
-async fn injected_refusal() -> Result<Committed, ProposeError> {
+async fn simulate_refused_proposal() -> Result<Committed, ProposeError> {
     tokio::time::sleep(Duration::from_millis(5)).await;
     Err(ProposeError::NotAppended { leader: None })
 }
@@ -413,7 +413,7 @@ impl EvaluatedItem {
                 changes,
                 answers,
             } => match proposal_outcome(result.clone()) {
-                Ok(ProposalOutcome::Applied { index }) => job.answer_at_index(index, answers),
+                Ok(ProposalOutcome::Applied { index }) => job.finish_at_log_index(index, answers),
                 Ok(ProposalOutcome::Conflict) => requeue_job(writer, job),
                 Err(failure) if changes => job.fail(failure),
                 // This job wrote no rows, so it had no effect even if the entry was committed.

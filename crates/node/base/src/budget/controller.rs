@@ -29,13 +29,13 @@ pub(super) const CONCURRENCY_MIN: f64 = 0.05;
 const SLOWDOWN_TARGET: f64 = 1.7;
 /// The largest factor by which the concurrency of bulk work changes in one period. It rises as fast
 /// as it falls, so that a flush or a slow sync does not throttle bulk work for seconds.
-const CONCURRENCY_FACTOR_MAX: f64 = 1.6;
+const CONCURRENCY_CHANGE_FACTOR_MAX: f64 = 1.6;
 /// The assumed network round trip, added to each latency. Without it, the controller would react to
 /// differences that no client notices.
 const ASSUMED_ROUND_TRIP: Duration = Duration::from_micros(200);
 /// The fraction of its cores that a follower gives to bulk work while it applies writes. The
 /// leader's writes wait for the follower, which cannot see their latency.
-const FOLLOWER_CORE_RATIO: f64 = 0.25;
+const FOLLOWER_BULK_CPU_FRACTION: f64 = 0.25;
 
 /// A cube root that is accurate to 0.2 %. Every call needs one, and `cbrt` costs ten times as much.
 fn cube_root(number: f32) -> f32 {
@@ -62,7 +62,7 @@ impl Latencies {
     }
 
     /// Takes the request count and the mean cube root of each counter. `None`: no requests.
-    fn take_means(&self) -> impl Iterator<Item = Option<(f64, f64)>> {
+    fn take_counts_and_means(&self) -> impl Iterator<Item = Option<(f64, f64)>> {
         self.0.iter().map(|kind| {
             let both = kind.swap(0, Ordering::Relaxed);
             let count = f64::from(both as u32);
@@ -144,12 +144,12 @@ impl Controller {
             _ if is_unused => (self.concurrency * 1.25).min(CONCURRENCY_INITIAL),
             Some(slowdown) if !was_probe => {
                 let change = (SLOWDOWN_TARGET / slowdown)
-                    .clamp(CONCURRENCY_FACTOR_MAX.recip(), CONCURRENCY_FACTOR_MAX);
+                    .clamp(CONCURRENCY_CHANGE_FACTOR_MAX.recip(), CONCURRENCY_CHANGE_FACTOR_MAX);
                 // Increase the limit from the concurrency that bulk work actually used, and not
                 // from the previous limit. The latency at any higher concurrency has not been
                 // measured.
                 self.concurrency
-                    .min(used.max(CONCURRENCY_MIN) * CONCURRENCY_FACTOR_MAX)
+                    .min(used.max(CONCURRENCY_MIN) * CONCURRENCY_CHANGE_FACTOR_MAX)
                     * change
             }
             _ => self.concurrency,
@@ -158,7 +158,7 @@ impl Controller {
         let limits = [
             (!is_idle).then_some(self.concurrency),
             (!is_idle && self.busy_periods == PERIODS_PER_BASELINE_PROBE).then_some(CONCURRENCY_MIN),
-            conditions.follows_changes.then_some(cores * FOLLOWER_CORE_RATIO),
+            conditions.follows_changes.then_some(cores * FOLLOWER_BULK_CPU_FRACTION),
             (conditions.backlog > 0.0).then(|| 2.0 * cores * (1.0 - conditions.backlog).max(0.0).powi(3)),
         ];
         let concurrency = limits.into_iter().flatten().fold(f64::INFINITY, f64::min);
@@ -177,7 +177,7 @@ impl Controller {
         } else {
             (0.25, 0.25)
         };
-        for (seen, baseline) in latencies.take_means().zip(&mut self.baseline) {
+        for (seen, baseline) in latencies.take_counts_and_means().zip(&mut self.baseline) {
             let Some((count, average)) = seen else { continue };
             if is_baseline_period {
                 let baseline = baseline.get_or_insert(average);

@@ -16,14 +16,14 @@ use super::{Budget, CONTROL_PERIOD};
 
 /// The minimum allowed concurrency at which bulk work may prepare its next step without waiting for
 /// the throttle.
-const PREPARE_AHEAD_CONCURRENCY: f64 = 4.0;
+const CONCURRENCY_TO_PREPARE_AHEAD_MIN: f64 = 4.0;
 /// The fraction of the time that long steps get while the node serves requests. Each step of an
 /// erasure compaction deletes many files, and some disks delay syncs after that. A larger fraction
 /// would delay too many requests.
 const LONG_STEPS_TIME_FRACTION: f64 = 0.45;
 /// The most unused run time that a throttle may save up for later steps, in seconds. It compensates
 /// for timers that fire late.
-const BURST_CREDIT_S_MAX: f64 = 0.002;
+const BURST_CREDIT_SECONDS_MAX: f64 = 0.002;
 
 /// Accumulates the time spent in steps.
 pub(super) struct BusyTime {
@@ -104,7 +104,7 @@ impl Throttle {
     }
 
     /// Caps this throttle's concurrency. An idle node ignores the cap.
-    pub(super) fn cap(self, concurrency: f64) -> Self {
+    pub(super) fn with_concurrency_cap(self, concurrency: f64) -> Self {
         Throttle {
             concurrency_max: concurrency.max(self.concurrency_min),
             ..self
@@ -113,14 +113,14 @@ impl Throttle {
 
     /// Drains the leaky bucket up to now, and calls `then` with the bucket's level (the debt) and
     /// the allowed concurrency.
-    fn with_debt<T>(&self, budget: &Budget, then: impl FnOnce(&mut BusyTime, f64) -> T) -> T {
+    fn with_current_busy_time<T>(&self, budget: &Budget, then: impl FnOnce(&mut BusyTime, f64) -> T) -> T {
         let (mut concurrency, mut debt) = (budget.concurrency(), self.debt.lock());
         if concurrency.is_finite() {
             concurrency = concurrency.clamp(self.concurrency_min, self.concurrency_max);
             debt.seconds = debt
                 .accumulate(concurrency)
                 .seconds
-                .clamp(-BURST_CREDIT_S_MAX, self.debt_max);
+                .clamp(-BURST_CREDIT_SECONDS_MAX, self.debt_max);
         } else {
             debt.take_seconds();
         }
@@ -155,7 +155,7 @@ impl Budget {
             debt.running += 1;
             None
         };
-        while let Some(rest) = throttle.with_debt(self, begin_or_rest) {
+        while let Some(rest) = throttle.with_current_busy_time(self, begin_or_rest) {
             reached!("budget.step-waited");
             drop(tokio::time::timeout(rest, throttle.ended.notified()).await);
         }
@@ -165,7 +165,7 @@ impl Budget {
     /// An unthrottled permit to prepare the next step of bulk work while the previous one runs.
     /// `None`: the budget allows too little concurrency for that.
     pub fn try_permit_to_prepare(&self) -> Option<StepPermit<'_>> {
-        let has_room = self.concurrency() >= PREPARE_AHEAD_CONCURRENCY
+        let has_room = self.concurrency() >= CONCURRENCY_TO_PREPARE_AHEAD_MIN
             && self.used.lock().running < self.concurrent_steps_max();
         has_room.then(|| self.issue_permit(None))
     }
@@ -188,7 +188,7 @@ impl Drop for StepPermit<'_> {
     fn drop(&mut self) {
         self.budget.used.lock().accumulate(0.0).running -= 1;
         if let Some(throttle) = self.throttle {
-            throttle.with_debt(self.budget, |debt, _| debt.running -= 1);
+            throttle.with_current_busy_time(self.budget, |debt, _| debt.running -= 1);
             throttle.ended.notify_one();
         }
     }
@@ -225,10 +225,10 @@ mod tests {
         assert_eq!(load(0.0, Throttle::with_deadline(), 10).await, 0.2);
         assert_eq!(load(0.0, Throttle::with_long_steps(), 10_000).await, 0.45);
         assert_eq!(load(2.0, Throttle::with_long_steps(), 10_000).await, 0.45);
-        assert_eq!(load(2.0, Throttle::deferrable().cap(0.5), 10).await, 0.5);
-        assert_eq!(load(2.0, Throttle::with_deadline().cap(0.1), 10).await, 0.2);
+        assert_eq!(load(2.0, Throttle::deferrable().with_concurrency_cap(0.5), 10).await, 0.5);
+        assert_eq!(load(2.0, Throttle::with_deadline().with_concurrency_cap(0.1), 10).await, 0.2);
         assert_eq!(
-            load(f64::INFINITY, Throttle::deferrable().cap(0.5), 10).await,
+            load(f64::INFINITY, Throttle::deferrable().with_concurrency_cap(0.5), 10).await,
             4.0
         );
     }

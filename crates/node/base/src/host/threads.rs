@@ -31,17 +31,17 @@ const NICE_INCREMENT: i32 = 10;
 
 /// A job yields the CPU voluntarily only within this time after its start. A job that kept yielding
 /// would starve while all CPUs are busy.
-const YIELD_WINDOW: Duration = Duration::from_millis(20);
+const YIELD_PERIOD_AFTER_JOB_START: Duration = Duration::from_millis(20);
 
 thread_local! {
     /// When this thread began its current job. `None`: it is not a low-priority thread.
-    static STARTED: Cell<Option<Instant>> = const { Cell::new(None) };
+    static JOB_STARTED_AT: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// On a low-priority thread, yields the CPU now. Otherwise other threads would wait for the
 /// kernel's next tick. The caller must hold no lock.
 pub fn yield_cpu() {
-    if STARTED.get().is_some_and(|began| began.elapsed() < YIELD_WINDOW) {
+    if JOB_STARTED_AT.get().is_some_and(|began| began.elapsed() < YIELD_PERIOD_AFTER_JOB_START) {
         thread::yield_now();
     }
 }
@@ -129,7 +129,7 @@ fn run_jobs(jobs: &Mutex<mpsc::Receiver<Job>>, is_low: bool) {
     loop {
         let next = jobs.lock().recv();
         let Ok(job) = next else { return };
-        STARTED.set(is_low.then(Instant::now));
+        JOB_STARTED_AT.set(is_low.then(Instant::now));
         // After a panic, the caller gets no result and panics as well.
         drop(catch_unwind(AssertUnwindSafe(job)));
         // Only low-priority threads yield: losing the time slice would slow down urgent steps.

@@ -17,23 +17,23 @@ pub(super) const CALL_OVERHEAD_BYTES: usize = 8 << 10;
 const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// A request or response has stalled if its caller has made no progress for this long.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(1);
-/// To count as making progress, a caller must transfer `1 / MIN_PROGRESS_DIVISOR` of the memory
-/// that its request or response holds. So a trickle of bytes counts as a stall.
-const MIN_PROGRESS_DIVISOR: usize = 64;
+/// To count as making progress, a caller must transfer `1 / MIN_TRANSFER_FRACTION_DIVISOR` of the
+/// memory that its request or response holds. So a trickle of bytes counts as a stall.
+const MIN_TRANSFER_FRACTION_DIVISOR: usize = 64;
 
 /// The size class of a request or response. Only small ones may use the pool's reserve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Size {
+pub(super) enum SizeClass {
     Small,
     Large,
 }
 
-impl Size {
-    pub(super) fn of(bytes: usize) -> Size {
+impl SizeClass {
+    pub(super) fn of(bytes: usize) -> SizeClass {
         if bytes <= SMALL_MESSAGE_BYTES {
-            Size::Small
+            SizeClass::Small
         } else {
-            Size::Large
+            SizeClass::Large
         }
     }
 }
@@ -127,7 +127,7 @@ impl MemoryHolder {
     pub(super) fn record_transfer(&self, bytes: usize) {
         let mut meter = self.meter.lock();
         meter.moved += bytes;
-        if meter.moved >= meter.bytes / MIN_PROGRESS_DIVISOR {
+        if meter.moved >= meter.bytes / MIN_TRANSFER_FRACTION_DIVISOR {
             meter.reset_stall_timer();
         }
     }
@@ -168,7 +168,7 @@ impl MemoryCharge {
     /// Grows the charge to `bytes`, and returns whether the pool has room for that. If not, the
     /// charge must be dropped.
     #[must_use]
-    pub(super) fn grow_to(&mut self, bytes: usize, size: Size) -> bool {
+    pub(super) fn grow_to(&mut self, bytes: usize, size: SizeClass) -> bool {
         // Cap the charge at half the pool. Otherwise a message larger than the pool would always be
         // refused.
         let bytes = bytes.min(self.holder.buffers.pool.bytes_max / 2);

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::header_limit::HeaderLimit;
-use super::holder::{MemoryHolder, Size};
+use super::holder::{MemoryHolder, SizeClass};
 
 /// After eviction has failed to make room, newer calls are refused for this long without another
 /// attempt, because each attempt scans all requests and responses.
@@ -53,7 +53,7 @@ impl Pool {
     }
 
     /// The buffers of a new connection.
-    pub(crate) fn connect(self: &Arc<Self>) -> Arc<ConnectionBuffers> {
+    pub(crate) fn register_connection(self: &Arc<Self>) -> Arc<ConnectionBuffers> {
         let buffers = Arc::new(ConnectionBuffers {
             pool: self.clone(),
             heads: HeaderLimit::default(),
@@ -84,10 +84,10 @@ impl Pool {
 
     /// Evicts other requests and responses if needed, so that the bytes that `asker` has just added
     /// fit into the pool. Returns whether they fit.
-    pub(super) fn make_room(&self, asker: &MemoryHolder, size: Size) -> bool {
+    pub(super) fn make_room(&self, asker: &MemoryHolder, size: SizeClass) -> bool {
         let limit = match size {
-            Size::Small => self.bytes_max + self.bytes_max / 4,
-            Size::Large => self.bytes_max,
+            SizeClass::Small => self.bytes_max + self.bytes_max / 4,
+            SizeClass::Large => self.bytes_max,
         };
         if self.bytes() <= limit {
             return true;
@@ -114,7 +114,7 @@ impl Pool {
             let others = holders.iter().filter(|holder| !std::ptr::eq(&***holder, asker));
             large.extend(
                 others
-                    .filter(|holder| Size::of(holder.bytes()) == Size::Large)
+                    .filter(|holder| SizeClass::of(holder.bytes()) == SizeClass::Large)
                     .cloned(),
             );
             open.push((connection, holders));

@@ -13,7 +13,7 @@ use http_body::{Body as _, Frame, SizeHint};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::holder::{CALL_OVERHEAD_BYTES, MemoryCharge, MemoryHolder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, MemoryCharge, MemoryHolder, SizeClass};
 use super::{ConnectionBuffers, Protocol};
 use crate::connect_protocol::GRPC_PREFIX_BYTES;
 
@@ -73,7 +73,7 @@ impl RequestBody {
         };
         content.task = Some(context.waker().clone());
         let charge = content.charge.get_or_insert_with(|| MemoryCharge::new(holder));
-        let fits = charge.grow_to(bytes, Size::of(bytes));
+        let fits = charge.grow_to(bytes, SizeClass::of(bytes));
         if !fits {
             self.buffers.pool.count_refusal();
         }
@@ -99,12 +99,12 @@ impl RequestBody {
 
     fn on_data(&mut self, data: &[u8], context: &Context<'_>) -> bool {
         self.buffers.heads.reset();
-        self.messages.read(data);
+        self.messages.parse_chunk(data);
         if let Some(holder) = &self.holder {
             holder.record_transfer(data.len());
         }
         let bytes = self.messages.bytes();
-        Size::of(bytes) == Size::Small || self.try_charge(bytes, context)
+        SizeClass::of(bytes) == SizeClass::Small || self.try_charge(bytes, context)
     }
 
     fn fail(&mut self) -> Status {
@@ -190,7 +190,7 @@ struct MessageFraming {
 }
 
 impl MessageFraming {
-    fn read(&mut self, mut data: &[u8]) {
+    fn parse_chunk(&mut self, mut data: &[u8]) {
         if self.protocol == Protocol::Http {
             self.arrived += data.len();
             self.largest = self.largest.max(self.arrived);

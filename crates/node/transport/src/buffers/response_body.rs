@@ -17,7 +17,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 
-use super::holder::{CALL_OVERHEAD_BYTES, HeldMemory, MemoryCharge, MemoryHolder, Size};
+use super::holder::{CALL_OVERHEAD_BYTES, HeldMemory, MemoryCharge, MemoryHolder, SizeClass};
 use super::{ConnectionBuffers, Protocol, ResponseBacklog};
 use crate::connect_protocol;
 
@@ -105,9 +105,9 @@ impl ResponseBody {
         self.largest = self.largest.max(message.len());
         let bytes = CALL_OVERHEAD_BYTES + self.largest;
         let size = if self.has_backlog {
-            Size::Small
+            SizeClass::Small
         } else {
-            Size::of(bytes)
+            SizeClass::of(bytes)
         };
         content.rest = message;
         self.holder.begin_message();

@@ -90,7 +90,7 @@ async fn drain_response((first, body): (Bytes, Body)) -> Result<usize, Status> {
 #[tokio::test(start_paused = true)]
 async fn callers_may_pause_while_there_is_room() {
     let pool = pool();
-    let buffers = pool.connect();
+    let buffers = pool.register_connection();
     let mut upload = Upload::of(&buffers, 3 * MIB).unwrap();
     let unread = start_response(&buffers, 3 * MIB).unwrap();
     advance(Duration::from_secs(3_600)).await;
@@ -109,7 +109,7 @@ async fn callers_may_pause_while_there_is_room() {
 #[tokio::test(start_paused = true)]
 async fn a_full_pool_refuses_large_calls_until_one_has_stalled() {
     let pool = pool();
-    let buffers = pool.connect();
+    let buffers = pool.register_connection();
     let paused_feed = start_response(&buffers, MIB / 4).unwrap();
     let unread: Vec<_> = std::iter::from_fn(|| start_response(&buffers, 3 * MIB)).collect();
     assert_eq!(unread.len(), 5);
@@ -132,7 +132,7 @@ async fn a_full_pool_refuses_large_calls_until_one_has_stalled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_trickle_is_no_progress() {
-    let buffers = pool().connect();
+    let buffers = pool().register_connection();
     let mut uploads: Vec<_> = std::iter::from_fn(|| Upload::of(&buffers, 3 * MIB)).collect();
     for _ in 0..4 {
         advance(STALL_TIMEOUT / 2).await;
@@ -148,7 +148,7 @@ async fn a_trickle_is_no_progress() {
 
 #[tokio::test(start_paused = true)]
 async fn the_oldest_of_moving_calls_goes_on() {
-    let buffers = pool().connect();
+    let buffers = pool().register_connection();
     let mut uploads = Vec::new();
     for _ in 0..7 {
         let mut upload = Upload::new(&buffers, Protocol::Http);
@@ -164,7 +164,7 @@ async fn the_oldest_of_moving_calls_goes_on() {
 #[tokio::test(start_paused = true)]
 async fn the_rest_of_a_refused_request_is_no_head() {
     let pool = pool();
-    let (other, buffers) = (pool.connect(), pool.connect());
+    let (other, buffers) = (pool.register_connection(), pool.register_connection());
     let _full: Vec<_> = std::iter::from_fn(|| Upload::of(&other, 3 * MIB)).collect();
     let mut upload = Upload::new(&buffers, Protocol::Http);
     assert!(!upload.send(&vec![0; 3 * MIB]));
@@ -178,7 +178,7 @@ async fn the_rest_of_a_refused_request_is_no_head() {
 #[tokio::test(start_paused = true)]
 async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
     let pool = pool();
-    let (flooding, other) = (pool.connect(), pool.connect());
+    let (flooding, other) = (pool.register_connection(), pool.register_connection());
     let _slow = start_response(&other, 10_000).unwrap();
     let _unread: Vec<_> = std::iter::from_fn(|| start_response(&flooding, 10_000)).collect();
     advance(STALL_TIMEOUT).await;
@@ -190,7 +190,7 @@ async fn a_connection_is_closed_if_its_small_answers_fill_the_pool() {
 #[tokio::test(start_paused = true)]
 async fn a_stream_counts_its_largest_message_and_its_window() {
     let pool = pool();
-    let mut upload = Upload::new(&pool.connect(), Protocol::Grpc);
+    let mut upload = Upload::new(&pool.register_connection(), Protocol::Grpc);
     let messages = [0, MIB, 10].map(|length| [grpc_prefix(length), vec![1; length]].concat());
     for _ in 0..20 {
         // Message prefixes are split across frames, too.
@@ -206,7 +206,7 @@ async fn a_stream_counts_its_largest_message_and_its_window() {
 
 #[tokio::test(start_paused = true)]
 async fn a_message_may_be_larger_than_the_pool() {
-    let buffers = pool().connect();
+    let buffers = pool().register_connection();
     let large = start_response(&buffers, 30 * MIB).unwrap();
     assert!(start_response(&buffers, 10_000).is_some());
     assert_eq!(drain_response(large).await.unwrap(), 30 * MIB);

@@ -7,7 +7,7 @@ use holdfast_wire::convert::access::CALLER_BYTES_MAX;
 use holdfast_wire::status::Problem;
 use serde_json::Value;
 
-use crate::token::invalid;
+use crate::token::invalid_token_error;
 
 /// How far an issuer's clock may be ahead, in milliseconds.
 const CLOCK_SKEW_MS_MAX: u64 = 60_000;
@@ -21,7 +21,7 @@ impl Claims {
         let claims = jsonwebtoken::dangerous::insecure_decode_claims(token);
         claims
             .map(Claims)
-            .map_err(|_| invalid("format", "is not a JSON Web Token"))
+            .map_err(|_| invalid_token_error("format", "is not a JSON Web Token"))
     }
 
     pub(super) fn is_from(&self, issuer: &IssuerSection) -> bool {
@@ -31,7 +31,7 @@ impl Claims {
     }
 
     /// Whether a claim has this value, or lists it.
-    pub(super) fn has(&self, claim: &str, value: &str) -> bool {
+    pub(super) fn claim_contains(&self, claim: &str, value: &str) -> bool {
         match &self.0[claim] {
             Value::Array(all) => all.iter().any(|one| one == value),
             Value::Bool(flag) => value.parse() == Ok(*flag),
@@ -49,13 +49,13 @@ impl Claims {
             .time_claim("nbf")
             .is_some_and(|from| from <= now.plus(CLOCK_SKEW_MS_MAX));
         if self.0.get("nbf").is_some() && !has_begun {
-            return Err(invalid(
+            return Err(invalid_token_error(
                 "time",
                 "is not valid yet; check the clocks of this node and of the issuer",
             ));
         }
         self.time_claim("exp")
-            .ok_or_else(|| invalid("time", "needs a number in the claim `exp`"))
+            .ok_or_else(|| invalid_token_error("time", "needs a number in the claim `exp`"))
     }
 
     fn time_claim(&self, claim: &str) -> Option<Millis> {
@@ -69,10 +69,10 @@ impl Claims {
         if let Some((lacking, _)) = issuer
             .require_claims
             .iter()
-            .find(|(one, value)| !self.has(one, value))
+            .find(|(one, value)| !self.claim_contains(one, value))
         {
             let what = format!("lacks the value of `{lacking}` that require_claims names");
-            return Err(invalid("claim", what));
+            return Err(invalid_token_error("claim", what));
         }
         let value = self.0[claim].as_str().unwrap_or_default();
         let caller = format!("{TOKEN_CALLER_PREFIX}{name}:{value}");
@@ -82,7 +82,7 @@ impl Claims {
             value.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') && value == value.trim();
         if value.is_empty() || caller.len() > CALLER_BYTES_MAX || !is_plain {
             let bytes_max = CALLER_BYTES_MAX - (caller.len() - value.len());
-            return Err(invalid(
+            return Err(invalid_token_error(
                 "claim",
                 format!(
                     "needs 1 to {bytes_max} printable ASCII characters in `{claim}`, with no space at an end"
@@ -96,7 +96,7 @@ impl Claims {
         // write that flag as text.
         let verified = &self.0["email_verified"];
         if *verified != true && *verified != "true" {
-            return Err(invalid(
+            return Err(invalid_token_error(
                 "claim",
                 "needs the claim `email_verified` with the value true",
             ));

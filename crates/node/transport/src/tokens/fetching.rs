@@ -19,7 +19,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn fetch_key_set(section: &IssuerSection) -> Result<Value, String> {
     if let Some(file) = section.keys_file.clone() {
-        return run_blocking(move || from_file(&file)).await;
+        return run_blocking(move || read_key_set_file(&file)).await;
     }
     let first = get_json(section, key_set_or_discovery_url(section)?).await?;
     if section.keys_url.is_some() {
@@ -40,7 +40,7 @@ pub(super) async fn fetch_key_set(section: &IssuerSection) -> Result<Value, Stri
     get_json(section, parse_secure_url(keys)?).await
 }
 
-pub(super) fn from_file(file: &Path) -> Result<Value, String> {
+pub(super) fn read_key_set_file(file: &Path) -> Result<Value, String> {
     serde_json::from_str(&read_text(file)?)
         .map_err(|error| format!("{} is not JSON: {error}", file.display()))
 }
@@ -69,7 +69,7 @@ fn parse_secure_url(text: &str) -> Result<Url, String> {
 
 async fn get_json(section: &IssuerSection, url: Url) -> Result<Value, String> {
     let (section, is_plain) = (section.clone(), url.scheme() == "http");
-    let client = run_blocking(move || client(&section, is_plain)).await?;
+    let client = run_blocking(move || build_http_client(&section, is_plain)).await?;
     let failed = |error: reqwest::Error| format!("{url}: {}", root_cause(&error));
     let mut answer = client.get(url.clone()).send().await.map_err(failed)?;
     if !answer.status().is_success() {
@@ -95,7 +95,7 @@ pub(super) fn read_ca_file(file: &Path) -> Result<Vec<Certificate>, String> {
 
 /// Builds a new client for each fetch, because the CA file and the token file may have been
 /// renewed.
-fn client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
+fn build_http_client(section: &IssuerSection, is_plain: bool) -> Result<Client, String> {
     holdfast_keys::tls::install_default_provider();
     let mut builder = Client::builder()
         .user_agent(USER_AGENT)

@@ -15,7 +15,7 @@ use serde_json::Value;
 use tokio::sync::Notify;
 
 use super::fetching;
-use crate::token::invalid;
+use crate::token::invalid_token_error;
 
 /// The minimum time between two fetches, however many tokens have unknown keys.
 const KEY_FETCH_PAUSE_MS: u64 = 5_000;
@@ -86,7 +86,7 @@ impl Issuer {
             wanted: Notify::new(),
         };
         let checked = match &section.keys_file {
-            Some(file) => fetching::from_file(file).and_then(|set| issuer.replace_keys(&set, Millis(0))),
+            Some(file) => fetching::read_key_set_file(file).and_then(|set| issuer.replace_keys(&set, Millis(0))),
             None => fetching::key_set_or_discovery_url(section).map(drop),
         };
         checked.map_err(|why| format!("issuer {}: {why}", section.name))?;
@@ -111,7 +111,7 @@ impl Issuer {
         // Times in tokens are rounded down to seconds.
         let is_older = issued.is_none_or(|issued| issued.plus(1_000) <= fetched);
         if is_older && SystemClock.now() < fetched.plus(KEY_FETCH_PAUSE_MS) {
-            return invalid(
+            return invalid_token_error(
                 "key",
                 format!("has a key that the issuer {name} does not publish"),
             );

@@ -70,14 +70,14 @@ impl ItemDependencies {
 
 /// The hashes of the account's ID and identifiers. Two keys with the same hash are harmless.
 fn conflict_keys(item: &v1::ImportItem) -> Vec<u64> {
-    let account = (!item.account_id.is_empty()).then(|| hash_key(normalized(&item.account_id)));
+    let account = (!item.account_id.is_empty()).then(|| hash_key(lowercase_alphanumerics(&item.account_id)));
     let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
     let identifiers =
-        identifiers.map(|one| hash_key((one.kind, normalized(&one.issuer), normalized(&one.value))));
+        identifiers.map(|one| hash_key((one.kind, lowercase_alphanumerics(&one.issuer), lowercase_alphanumerics(&one.value))));
     account.into_iter().chain(identifiers).collect()
 }
 
-fn normalized(text: &str) -> String {
+fn lowercase_alphanumerics(text: &str) -> String {
     let letters = text.chars().filter(|c| c.is_alphanumeric());
     letters.flat_map(char::to_lowercase).collect()
 }

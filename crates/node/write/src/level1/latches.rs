@@ -92,7 +92,7 @@ impl Latches {
     }
 
     /// How many requests wait for a key.
-    pub(crate) fn waiting(&self) -> usize {
+    pub(crate) fn waiting_count(&self) -> usize {
         self.queues.0.lock().values().map(VecDeque::len).sum()
     }
 

@@ -124,7 +124,7 @@ async fn run_with_retries(
                 if attempt > 0 && matches!(no_plan, NoPlanReason::Replayed(_)) {
                     reached!("write.twin-won");
                 }
-                let (outcome, answer) = no_plan.answer(&writer.shard, request)?;
+                let (outcome, answer) = no_plan.into_label_and_answer(&writer.shard, request)?;
                 count_evaluation(outcome);
                 return answer.map(|done| Done { index, ..done });
             }
@@ -140,7 +140,7 @@ async fn run_with_retries(
         if !progress.propose() {
             return Err(Problem::deadline(OutcomeView::NotApplied).into());
         }
-        match proposal_outcome(propose_latched(writer, mutation, term, latches).await)? {
+        match proposal_outcome(propose_holding_latches(writer, mutation, term, latches).await)? {
             ProposalOutcome::Applied { index } => {
                 let answer = answer_from_applied_plan(plan, request, index);
                 count_evaluation(outcome_label(&answer));
@@ -213,7 +213,7 @@ fn evaluate(shard: &Shard, request: &Request) -> Result<EvaluatedRequest, Failur
 
 /// Proposes a mutation and waits for its outcome. The latches are released when the mutation is
 /// applied or the term is over.
-async fn propose_latched(
+async fn propose_holding_latches(
     writer: &Writer,
     mutation: Mutation,
     term: u64,

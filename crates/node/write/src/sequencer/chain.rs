@@ -48,7 +48,7 @@ impl InFlightEntries {
         // An entry with bulk work is not delayed: that work sends no more requests until this entry
         // is applied.
         let may_wait = self.outcomes.is_empty() && !entry.is_full() && !entry.has_bulk_work();
-        self.pace.delayed_until(entry.evaluations()).filter(|_| may_wait)
+        self.pace.delayed_until(entry.evaluation_count()).filter(|_| may_wait)
     }
 
     /// Appends a proposed entry that holds the requests of `calls` client calls. The returned
@@ -103,7 +103,7 @@ impl InFlightEntries {
     }
 
     /// Ends the chain of entries in flight, so that no later request is evaluated on their writes.
-    pub(super) fn end(&mut self) {
+    pub(super) fn end_chain(&mut self) {
         self.tip = None;
         if !planted!("overlay-outlives-its-term") {
             self.written.clear();

@@ -15,7 +15,7 @@ const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
 /// The shortest delay of an entry. Timers cannot wait for a shorter time.
 const COMMIT_DELAY_MIN: Duration = Duration::from_millis(1);
 /// An entry with this many calls is never delayed.
-const DELAYED_CALLS_MAX: usize = 32;
+const CALLS_TO_SKIP_COMMIT_DELAY: usize = 32;
 /// The window of the moving average of commit latency, in commits.
 const MEAN_LATENCY_WINDOW: u32 = 16;
 /// The number of commits over which the lowest commit latency is tracked. An old minimum fades
@@ -51,7 +51,7 @@ impl CommitDelay {
 
     /// Until when an entry with this many calls is delayed. `None`: it is proposed at once.
     pub(super) fn delayed_until(&self, calls: usize) -> Option<Instant> {
-        let expects_more = calls < self.writers.min(DELAYED_CALLS_MAX);
+        let expects_more = calls < self.writers.min(CALLS_TO_SKIP_COMMIT_DELAY);
         self.due.filter(|due| expects_more && Instant::now() < *due)
     }
 }
@@ -90,6 +90,6 @@ mod tests {
         assert!(pace.delayed_until(4).is_some());
         assert_eq!(pace.delayed_until(5), None);
         pace.record_commit(500, 0, 100 * MS);
-        assert_eq!(pace.delayed_until(DELAYED_CALLS_MAX), None);
+        assert_eq!(pace.delayed_until(CALLS_TO_SKIP_COMMIT_DELAY), None);
     }
 }

@@ -121,7 +121,7 @@ impl<'c> Entry<'c> {
     }
 
     /// Number of requests and other mutations that have been evaluated.
-    pub(super) fn evaluations(&self) -> usize {
+    pub(super) fn evaluation_count(&self) -> usize {
         self.evaluations
     }
 
@@ -147,7 +147,7 @@ impl<'c> Entry<'c> {
             QueueItem::Job(job) => self.add_job(job).await,
             QueueItem::RawMutation(rows) => {
                 self.add_raw_mutation(rows);
-                self.count_and_yield().await;
+                self.count_evaluation_and_yield().await;
             }
         }
     }
@@ -162,7 +162,7 @@ impl<'c> Entry<'c> {
         let Some(answers) = self.add_requests(&mut job, &mut undo.rows).await else {
             self.roll_back(undo);
             job.progress.mark_waiting();
-            return preparation::defer_and_fetch(self.writer, QueueItem::Job(job));
+            return preparation::fetch_rows_and_requeue(self.writer, QueueItem::Job(job));
         };
         // Each write advances the state's timestamp, so a changed timestamp shows that this job
         // wrote rows.
@@ -180,7 +180,7 @@ impl<'c> Entry<'c> {
     }
 
     /// Counts an evaluation, and periodically yields to other tasks.
-    async fn count_and_yield(&mut self) {
+    async fn count_evaluation_and_yield(&mut self) {
         self.evaluations += 1;
         if self.evaluations.is_multiple_of(EVALUATIONS_PER_YIELD) {
             tokio::task::yield_now().await;
@@ -204,12 +204,12 @@ impl<'c> Entry<'c> {
                 break;
             }
             let verdict = self.on.revalidate(request, reading).map(|()| reading.take());
-            self.count_and_yield().await;
+            self.count_evaluation_and_yield().await;
             let Some(verdict) = verdict.transpose() else {
                 // Collects the missing rows of the other requests, so that one fetch gets them all.
                 for (request, reading) in requests {
                     drop(self.on.revalidate(request, reading));
-                    self.count_and_yield().await;
+                    self.count_evaluation_and_yield().await;
                 }
                 return None;
             };
@@ -251,7 +251,7 @@ impl<'c> Entry<'c> {
             ..
         } = match verdict.decided? {
             Ok(change) => change,
-            Err(no_plan) => return no_plan.answer(&writer.shard, request),
+            Err(no_plan) => return no_plan.into_label_and_answer(&writer.shard, request),
         };
         // Refuse the write if a restored cluster has replaced this one. Cleanup and re-encryption
         // are exempt: they have no request ID and erase no account.
@@ -259,7 +259,7 @@ impl<'c> Entry<'c> {
             fence::refuse_if_fenced(self.successor.as_deref())?;
         }
         if let Some(rules) = &self.rules {
-            evaluation::refuse_stopped_caller(&rules.value, request)?;
+            evaluation::refuse_if_caller_writes_stopped(&rules.value, request)?;
         }
         evaluation::require_rights(&writer.shard, request, &realm.value, &rights)?;
         let floor = self.on.state.request_floor;
@@ -318,7 +318,7 @@ impl<'c> Entry<'c> {
         let RawMutation { mutation, guards, .. } = &mut *rows;
         let checked = guards.move_to(&*view).map_err(|error| error.to_string());
         let checked = checked.and_then(|()| {
-            guards.compute(&view, |view| RawMutation::failed_guard(mutation, view));
+            guards.compute(&view, |view| RawMutation::first_failed_guard(mutation, view));
             guards.take().transpose()
         });
         let floor = self.on.state.request_floor;
@@ -327,7 +327,7 @@ impl<'c> Entry<'c> {
                 self.writer.shard.stop_on_unreadable_row(&error);
                 return rows.finish(Err(preparation::unreadable_rows_error()));
             }
-            Ok(None) => return preparation::defer_and_fetch(self.writer, QueueItem::RawMutation(rows)),
+            Ok(None) => return preparation::fetch_rows_and_requeue(self.writer, QueueItem::RawMutation(rows)),
             _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
             Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
             Ok(Some(None)) => {
