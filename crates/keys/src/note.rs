@@ -14,7 +14,7 @@ use crate::DataKey;
 pub const NOTE_BYTES_MAX: usize = 1 << 20;
 /// The algorithm ID of Ed25519 in the signed note specification.
 const ED25519_ALGORITHM_ID: u8 = 1;
-const SIGNATURE_START: &str = "\u{2014} ";
+const SIGNATURE_LINE_PREFIX: &str = "\u{2014} ";
 
 /// Why a signed note (a text with its signatures) failed verification.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +54,7 @@ pub fn sign(name: &str, seed: &DataKey, text: &str) -> String {
     let key = Verifier::from_key_pair(name, &pair);
     let signature = [&key.id().to_be_bytes(), pair.sign(text.as_bytes()).as_ref()].concat();
     let signature = BASE64_STANDARD.encode(signature);
-    format!("{text}\n{SIGNATURE_START}{} {signature}\n", key.name)
+    format!("{text}\n{SIGNATURE_LINE_PREFIX}{} {signature}\n", key.name)
 }
 
 /// The public key that verifies what [`sign`] makes with this name and seed: `NAME+ID+KEY`.
@@ -156,7 +156,7 @@ struct Signature<'n> {
 
 impl<'n> Signature<'n> {
     fn parse(line: &'n str) -> Option<Self> {
-        let (name, encoded) = line.strip_prefix(SIGNATURE_START)?.split_once(' ')?;
+        let (name, encoded) = line.strip_prefix(SIGNATURE_LINE_PREFIX)?.split_once(' ')?;
         let decoded = BASE64_STANDARD.decode(encoded).ok()?;
         let (id, bytes) = decoded.split_first_chunk()?;
         (is_valid_name(name) && !bytes.is_empty()).then(|| Signature {

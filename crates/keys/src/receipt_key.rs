@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use crate::{DataKey, note};
 
-const NAME_PREFIX: &str = "holdfast/";
+const KEY_NAME_PREFIX: &str = "holdfast/";
 const DERIVATION_CONTEXT: &str = "holdfast 2026 receipt key of a restored cluster v1";
 
 /// The key with which one cluster signs its erasure receipts.
@@ -21,19 +21,19 @@ pub struct ReceiptKey {
 impl ReceiptKey {
     /// The receipt key that the cluster `cluster_id` has created from `seed`.
     pub fn new(cluster_id: &str, seed: DataKey) -> Self {
-        let name = format!("{NAME_PREFIX}{cluster_id}");
+        let name = format!("{KEY_NAME_PREFIX}{cluster_id}");
         ReceiptKey { name, seed }
     }
 
     /// Extracts the cluster ID from the name in a public verifier key.
     pub fn cluster_id_of_verifier_key(verifier_key: &str) -> Option<&str> {
-        Some(verifier_key.strip_prefix(NAME_PREFIX)?.split_once('+')?.0)
+        Some(verifier_key.strip_prefix(KEY_NAME_PREFIX)?.split_once('+')?.0)
     }
 
     /// Returns this key if the cluster `cluster_id` created it. Otherwise that cluster is a
     /// restored copy, and gets a key derived from this one.
     pub fn for_cluster(self, cluster_id: &str) -> Self {
-        if self.name.strip_prefix(NAME_PREFIX) == Some(cluster_id) {
+        if self.name.strip_prefix(KEY_NAME_PREFIX) == Some(cluster_id) {
             return self;
         }
         let material = Zeroizing::new([self.seed.bytes(), cluster_id.as_bytes()].concat());

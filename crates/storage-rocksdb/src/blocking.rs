@@ -21,18 +21,18 @@ use tokio::time::Instant;
 const READS_IN_FLIGHT_MAX: usize = 256;
 /// Each reader thread is given reads that take about this long in total, because waking a thread
 /// costs more than one read from the page cache.
-const WORK_PER_THREAD: Duration = Duration::from_micros(500);
+const READ_TIME_PER_THREAD: Duration = Duration::from_micros(500);
 /// The approximate CPU time of one read, including its share of the request's work. If reads take
 /// ten times this long, they mostly wait for the disk, so one core can serve ten reader threads.
 /// More threads would only use memory.
 const READ_CPU_TIME: Duration = Duration::from_micros(40);
 /// If no read completes for this long, the pool assumes that the disk is stalled and the CPU cores
 /// are idle.
-const STALL_TIMEOUT: Duration = Duration::from_millis(20);
+const DISK_STALL_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// Whether this thread may block on disk I/O. It may if it runs no async tasks, like the threads
 /// for bulk work.
-pub(crate) fn may_block() -> bool {
+pub(crate) fn thread_may_block() -> bool {
     Handle::try_current().is_err()
 }
 
@@ -52,12 +52,12 @@ pub(crate) fn run_blocking<T>(work: impl FnOnce() -> T) -> T {
 /// runtime a worker in turn. So none of those threads would ever exit, and each would keep a deep
 /// stack and a full allocator cache: a megabyte for every read that was once in flight.
 fn reader_runtime(caller: &Handle) -> &Handle {
-    static READERS: LazyLock<Runtime> = LazyLock::new(|| {
+    static READER_RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
         let built = Builder::new_current_thread().thread_name("holdfast-read").build();
         built.expect("a runtime without drivers needs no resource")
     });
     match caller.runtime_flavor() {
-        RuntimeFlavor::MultiThread => READERS.handle(),
+        RuntimeFlavor::MultiThread => READER_RUNTIME.handle(),
         // Use the caller's runtime, because a test may have paused its clock. A paused clock waits
         // only for the blocking threads of its own runtime.
         _ => caller,
@@ -74,7 +74,7 @@ pub(crate) struct ReaderPool {
     /// How long recent reads took on average, nanoseconds.
     read_nanos: Arc<AtomicU64>,
     cores: usize,
-    queue: Arc<Mutex<Queue>>,
+    queue: Arc<Mutex<ReadQueue>>,
 }
 
 /// Reads some rows, and returns a closure that delivers them to the caller.
@@ -82,7 +82,7 @@ type ReadJob = Box<dyn FnOnce() -> ResultCallback + Send>;
 type ResultCallback = Box<dyn FnOnce() + Send>;
 
 #[derive(Default)]
-struct Queue {
+struct ReadQueue {
     /// The queued read jobs, each with its number of reads.
     parts: VecDeque<(ReadJob, usize)>,
     /// The number of reads that are queued or in progress.
@@ -95,7 +95,7 @@ struct Queue {
     finished: Vec<ResultCallback>,
 }
 
-fn deliver_results(queue: &mut MutexGuard<'_, Queue>) {
+fn deliver_results(queue: &mut MutexGuard<'_, ReadQueue>) {
     let finished = std::mem::take(&mut queue.finished);
     if !finished.is_empty() {
         MutexGuard::unlocked(queue, || finished.into_iter().for_each(|give| give()));
@@ -103,7 +103,7 @@ fn deliver_results(queue: &mut MutexGuard<'_, Queue>) {
 }
 
 /// Reads until the queue is empty.
-fn run_read_jobs(queue: &Mutex<Queue>) {
+fn run_read_jobs(queue: &Mutex<ReadQueue>) {
     let mut queue = queue.lock();
     let mut since = Instant::now();
     while let Some((part, reads)) = queue.parts.pop_front() {
@@ -112,7 +112,7 @@ fn run_read_jobs(queue: &Mutex<Queue>) {
         queue.finished.extend(delivery);
         queue.unfinished -= reads;
         let now = *queue.progress.insert(Instant::now());
-        if queue.parts.is_empty() || now - since >= WORK_PER_THREAD {
+        if queue.parts.is_empty() || now - since >= READ_TIME_PER_THREAD {
             deliver_results(&mut queue);
             since = Instant::now();
         }
@@ -122,9 +122,9 @@ fn run_read_jobs(queue: &Mutex<Queue>) {
 
 /// Wakes the reader threads when dropped, so that no read job is left in the queue if its caller is
 /// cancelled.
-struct WakeOnDrop<'r>(&'r ReaderPool);
+struct WakeReadersOnDrop<'r>(&'r ReaderPool);
 
-impl Drop for WakeOnDrop<'_> {
+impl Drop for WakeReadersOnDrop<'_> {
     fn drop(&mut self) {
         self.0.start_threads();
     }
@@ -134,7 +134,7 @@ impl ReaderPool {
     pub(crate) fn new() -> Self {
         ReaderPool {
             places: Arc::new(Semaphore::new(READS_IN_FLIGHT_MAX)),
-            read_nanos: Arc::new(AtomicU64::new(as_nanos_u64(WORK_PER_THREAD))),
+            read_nanos: Arc::new(AtomicU64::new(as_nanos_u64(READ_TIME_PER_THREAD))),
             cores: available_parallelism().map_or(2, usize::from),
             queue: Arc::default(),
         }
@@ -155,7 +155,7 @@ impl ReaderPool {
         let mut wanted = queue.unfinished.div_ceil(self.reads_per_thread());
         if queue
             .progress
-            .is_some_and(|progress| now - progress < STALL_TIMEOUT)
+            .is_some_and(|progress| now - progress < DISK_STALL_TIMEOUT)
         {
             wanted = wanted.min(self.threads_max());
         }
@@ -179,7 +179,7 @@ impl ReaderPool {
         I: Clone + Send + 'static,
         T: Send + 'static,
     {
-        let (wake, mut threads) = (WakeOnDrop(self), Vec::new());
+        let (wake, mut threads) = (WakeReadersOnDrop(self), Vec::new());
         for part in items.chunks(self.reads_per_thread()) {
             let place = match self.places.clone().try_acquire_owned() {
                 Ok(place) => place,
@@ -228,7 +228,7 @@ impl ReaderPool {
     }
 
     fn reads_per_thread(&self) -> usize {
-        let reads = as_nanos_u64(WORK_PER_THREAD) / self.read_nanos.load(Ordering::Relaxed).max(1);
+        let reads = as_nanos_u64(READ_TIME_PER_THREAD) / self.read_nanos.load(Ordering::Relaxed).max(1);
         usize::try_from(reads).unwrap_or(usize::MAX).max(1)
     }
 }
@@ -309,7 +309,7 @@ mod tests {
         let stall = disk.clone().write_owned().await;
         let stalled = readers.read_all(&[(); 50], move |()| drop(disk.blocking_read()));
         let quick = async {
-            tokio::time::sleep(2 * STALL_TIMEOUT).await;
+            tokio::time::sleep(2 * DISK_STALL_TIMEOUT).await;
             let quick = tokio::time::timeout(Duration::from_secs(20), readers.read_all(&[()], |()| ()));
             let read = quick.await;
             drop(stall);

@@ -87,7 +87,7 @@ pub(crate) fn ingest(
     let _alone = drain_wal(core)?;
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
-    let entering = core.layout.ingesting_table();
+    let entering = core.layout.ingest_table_path();
     for (family, table) in tables {
         // While any snapshot exists, RocksDB would assign the table a sequence number, and later
         // rewrite the table to remove it. That is needed only if a view can read this family.
@@ -139,7 +139,7 @@ pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineE
 /// missing one. If the wrong table is restored, RocksDB refuses it, because the manifest records
 /// each table's identity.
 pub(crate) fn restore_table(layout: &Layout, missing: &Path) -> Result<bool, EngineError> {
-    let entering = layout.ingesting_table();
+    let entering = layout.ingest_table_path();
     match fs::metadata(&entering) {
         Ok(table) if table.nlink() <= 2 => {}
         Ok(_) => return Ok(false),
@@ -152,8 +152,8 @@ pub(crate) fn restore_table(layout: &Layout, missing: &Path) -> Result<bool, Eng
 }
 
 /// Undoes [`restore_table`].
-pub(crate) fn undo_restore_table(layout: &Layout, table: &Path) -> Result<(), EngineError> {
-    move_table(table, &layout.ingesting_table())
+pub(crate) fn undo_table_restore(layout: &Layout, table: &Path) -> Result<(), EngineError> {
+    move_table(table, &layout.ingest_table_path())
 }
 
 fn move_table(from: &Path, to: &Path) -> Result<(), EngineError> {

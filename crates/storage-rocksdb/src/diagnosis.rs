@@ -15,7 +15,7 @@ use holdfast_types::{Family, counted};
 use rocksdb::{ErrorKind, LiveFile, properties};
 
 use crate::errors::{
-    DAMAGE_REMEDY, damage_error, io_error, read_damage_error, strip_repeated_text, with_remedy,
+    DAMAGE_REMEDY, damage_error, io_error, damage_on_read_error, strip_repeated_text, with_remedy,
 };
 use crate::families::Db;
 
@@ -115,7 +115,7 @@ pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> 
                     continue;
                 }
                 return Err(OpenFailure {
-                    why: read_damage_error(&format!("{} is missing", file.display())),
+                    why: damage_on_read_error(&format!("{} is missing", file.display())),
                     missing_table: is_table(&file).then_some(file),
                 });
             }
@@ -125,7 +125,7 @@ pub(crate) fn check_live_files(path: &Path, db: &Db) -> Result<(), OpenFailure> 
             let file = file.display();
             let found = counted(found, "byte", "bytes");
             let why = format!("{file} has {found}, not the {length} that were written");
-            return Err(read_damage_error(&why).into());
+            return Err(damage_on_read_error(&why).into());
         }
     }
     Ok(())
@@ -150,7 +150,7 @@ pub(crate) fn live_files(db: &Db) -> Result<BTreeMap<String, u64>, rocksdb::Erro
 /// interface that names them.
 fn blob_files(listing: &str) -> impl Iterator<Item = (String, u64)> {
     /// A blob file has a header of 30 bytes and a footer of 32.
-    const HEADER_AND_FOOTER_BYTES: u64 = 30 + 32;
+    const BLOB_HEADER_AND_FOOTER_BYTES: u64 = 30 + 32;
     listing.lines().filter_map(|line| {
         let mut words = line.strip_prefix("blob_file_number: ")?.split(' ');
         let number: u64 = words.next()?.parse().ok()?;
@@ -159,7 +159,7 @@ fn blob_files(listing: &str) -> impl Iterator<Item = (String, u64)> {
             .nth(1)?
             .parse()
             .ok()?;
-        Some((format!("{number:06}.blob"), bytes + HEADER_AND_FOOTER_BYTES))
+        Some((format!("{number:06}.blob"), bytes + BLOB_HEADER_AND_FOOTER_BYTES))
     })
 }
 
@@ -172,7 +172,7 @@ fn is_missing_file_message(said: &str) -> bool {
 }
 
 /// The error for a write-ahead log that ends before the last sequence number that was synced.
-pub(crate) fn short_log_error(db: &Path, synced_through: u64, readable_through: u64) -> EngineError {
+pub(crate) fn truncated_wal_error(db: &Path, synced_through: u64, readable_through: u64) -> EngineError {
     EngineError::Damaged {
         message: format!(
             "the log in {} was durable up to sequence {synced_through}, but could be read only up to {readable_through}, so it \

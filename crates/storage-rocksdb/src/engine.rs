@@ -24,17 +24,17 @@ use crate::ballast::Ballast;
 use crate::blocking::ReaderPool;
 use crate::database::SharedDatabase;
 use crate::diagnosis;
-use crate::errors::read_damage_error;
+use crate::errors::damage_on_read_error;
 use crate::failure_state::FailureState;
 use crate::families::{Db, DbWithFamilies};
 use crate::file_system::disk_space_at;
 use crate::housekeeping::{self, Housekeeping};
-use crate::kept::KeptDirectories;
+use crate::kept::KeptViewDirectories;
 use crate::layout::Layout;
-use crate::open_tables::OpenTables;
-use crate::rewriting::RunningSteps;
+use crate::open_tables::TablesOpenFlag;
+use crate::rewriting::RunningCompactionSteps;
 use crate::sync_mark::SyncMark;
-use crate::syncer::Syncer;
+use crate::syncer::WalSyncer;
 use crate::tuning::{Tuning, unknown_families};
 use crate::view::RocksView;
 use crate::wal_gap;
@@ -70,9 +70,9 @@ impl OpenOptions {
 /// Dropping it waits for the sync in progress. Views keep the database open and the directory
 /// locked until they are dropped too.
 pub struct RocksEngine {
-    syncer: Syncer,
+    syncer: WalSyncer,
     _housekeeping: Housekeeping,
-    pub(crate) steps: RunningSteps,
+    pub(crate) steps: RunningCompactionSteps,
     pub(crate) staging_limits: StagingLimits,
     pub(crate) core: Arc<SharedDatabase>,
 }
@@ -83,9 +83,9 @@ impl RocksEngine {
     /// Fails with [`EngineError::Damaged`] if recovery found less of the log than had been synced,
     /// or if an earlier process found damage. The node must then be replaced by one with a new id.
     pub fn open(options: OpenOptions) -> Result<Self, EngineError> {
-        check_processor()?;
+        require_crc32c_instructions()?;
         let layout = Layout::open(&options.directory)?;
-        let kept = KeptDirectories::find(layout.root())?;
+        let kept = KeptViewDirectories::find(layout.root())?;
         let ballast = Ballast::new(layout.ballast_path(), options.ballast_bytes);
         adjust_ballast_at_start(&ballast, layout.root())?;
         let mark = SyncMark::open(&layout.sync_mark_path())?;
@@ -95,7 +95,7 @@ impl RocksEngine {
 
         let recovered = db.latest_sequence_number();
         if recovered < mark.sequence() {
-            return Err(diagnosis::short_log_error(
+            return Err(diagnosis::truncated_wal_error(
                 &layout.db(),
                 mark.sequence(),
                 recovered,
@@ -107,7 +107,7 @@ impl RocksEngine {
             failure_state: FailureState::new(layout.damage_record_path()),
             writers: RwLock::default(),
             readers: ReaderPool::new(),
-            open_tables: OpenTables::default(),
+            open_tables: TablesOpenFlag::default(),
             mark,
             wal_bytes: 0.into(),
             ballast,
@@ -120,9 +120,9 @@ impl RocksEngine {
         core.mark.sync()?;
         tracing::info!(directory = %options.directory.display(), sequence = recovered, "the storage engine is open");
         Ok(Self {
-            syncer: Syncer::start(&core)?,
+            syncer: WalSyncer::start(&core)?,
             _housekeeping: Housekeeping::start(&core)?,
-            steps: RunningSteps::of(&core),
+            steps: RunningCompactionSteps::of(&core),
             staging_limits: staged_tables::limits_for_budget(options.memory_budget_bytes),
             core,
         })
@@ -182,7 +182,7 @@ pub(crate) async fn run_blocking_task<T: Send + 'static>(
 
 /// RocksDB is compiled for processors with CRC-32C instructions (`.cargo/config.toml`). On other
 /// processors it would crash with an illegal instruction.
-fn check_processor() -> Result<(), EngineError> {
+fn require_crc32c_instructions() -> Result<(), EngineError> {
     #[cfg(target_arch = "x86_64")]
     if !std::is_x86_feature_detected!("sse4.2") || !std::is_x86_feature_detected!("pclmulqdq") {
         return Err(EngineError::Io {
@@ -223,7 +223,7 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
         }
         // `wal_gap` needs some directory that has no write-ahead logs. The ingest directory never
         // has any.
-        wal_gap::truncate_after_gap(&path, &layout.ingest_directory(), synced_through)?;
+        wal_gap::truncate_wal_if_gap(&path, &layout.ingest_directory(), synced_through)?;
     }
     let open = || {
         let db = tuning
@@ -242,7 +242,7 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
     {
         match open() {
             Ok(db) => return Ok(db),
-            Err(_) => bulk_operations::undo_restore_table(layout, table)?,
+            Err(_) => bulk_operations::undo_table_restore(layout, table)?,
         }
     }
     Err(refusal.why)
@@ -303,7 +303,7 @@ impl Engine for RocksEngine {
     }
 
     fn condemn(&self, message: String) -> EngineError {
-        self.core.failure_state.stop(read_damage_error(&message))
+        self.core.failure_state.stop(damage_on_read_error(&message))
     }
 
     fn usage(&self) -> Result<Usage, EngineError> {
@@ -315,7 +315,7 @@ impl Engine for RocksEngine {
     }
 
     fn backlog(&self) -> f64 {
-        usage::backlog_ratio(&self.core)
+        usage::compaction_backlog_ratio(&self.core)
     }
 }
 

@@ -21,7 +21,7 @@ const DISK_FULL_REMEDY: &str = "The disk is full, or its quota is used up, but t
 pub(crate) fn with_remedy(message: String) -> String {
     if is_disk_full_message(&message) {
         format!("{message}. {DISK_FULL_REMEDY}")
-    } else if let Some(remedy) = open_files::limit_remedy(&message) {
+    } else if let Some(remedy) = open_files::too_many_files_remedy(&message) {
         format!("{message}. {remedy}")
     } else {
         message
@@ -30,7 +30,7 @@ pub(crate) fn with_remedy(message: String) -> String {
 
 /// The error for damage found while reading, such as a missing table, or a log entry whose own
 /// checksum is wrong.
-pub(crate) fn read_damage_error(message: &str) -> EngineError {
+pub(crate) fn damage_on_read_error(message: &str) -> EngineError {
     EngineError::Damaged {
         message: format!("{message}. {DAMAGE_REMEDY}"),
     }
@@ -47,7 +47,7 @@ pub(crate) fn damage_error(path: &Path, what: &str) -> EngineError {
 pub(crate) fn rocks_error(operation: &'static str, error: &rocksdb::Error) -> EngineError {
     match error.kind() {
         ErrorKind::Corruption => {
-            read_damage_error(&format!("{operation}: {}", strip_repeated_text(error.as_ref())))
+            damage_on_read_error(&format!("{operation}: {}", strip_repeated_text(error.as_ref())))
         }
         _ => EngineError::Io {
             operation,

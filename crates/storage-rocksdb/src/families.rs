@@ -19,43 +19,43 @@ use self_cell::self_cell;
 pub(crate) type Db = DBWithThreadMode<MultiThreaded>;
 
 /// The handle of a family.
-pub(crate) type Handle<'a> = Arc<BoundColumnFamily<'a>>;
+pub(crate) type FamilyHandle<'a> = Arc<BoundColumnFamily<'a>>;
 
 /// A consistent set of handles, one per family.
 #[derive(Clone)]
-pub(crate) struct Families<'a>(Arc<[Handle<'a>; Family::ALL.len()]>);
+pub(crate) struct FamilyHandles<'a>(Arc<[FamilyHandle<'a>; Family::ALL.len()]>);
 
-impl<'a> Families<'a> {
+impl<'a> FamilyHandles<'a> {
     /// The current handles of a database that was opened with all families.
     pub(crate) fn of(db: &'a Db) -> Self {
         let handle = |family: Family| db.cf_handle(family.name()).expect("every family is open");
-        Families(Arc::new(Family::ALL.map(handle)))
+        FamilyHandles(Arc::new(Family::ALL.map(handle)))
     }
 
-    pub(crate) fn get(&self, family: Family) -> &Handle<'a> {
+    pub(crate) fn get(&self, family: Family) -> &FamilyHandle<'a> {
         let at = Family::ALL.iter().position(|other| *other == family);
         &self.0[at.expect("the list has every family")]
     }
 }
 
-type CurrentFamilies<'a> = RwLock<Families<'a>>;
+type CurrentFamilyHandles<'a> = RwLock<FamilyHandles<'a>>;
 
 self_cell! {
     /// An open database.
     pub(crate) struct DbWithFamilies {
         owner: Db,
         #[not_covariant]
-        dependent: CurrentFamilies,
+        dependent: CurrentFamilyHandles,
     }
 }
 
 impl DbWithFamilies {
     pub(crate) fn of(db: Db) -> Self {
-        DbWithFamilies::new(db, |db| RwLock::new(Families::of(db)))
+        DbWithFamilies::new(db, |db| RwLock::new(FamilyHandles::of(db)))
     }
 
     /// The current handles of all families.
-    pub(crate) fn families(&self) -> Families<'_> {
+    pub(crate) fn families(&self) -> FamilyHandles<'_> {
         self.with_dependent(|_, current| current.read().clone())
     }
 
@@ -78,7 +78,7 @@ impl DbWithFamilies {
             db.create_cf(family.name(), options)?;
             // Drop the old handles only after the lock is released, because dropping them may
             // delete the old family's files.
-            let _old = std::mem::replace(&mut *current.write(), Families::of(db));
+            let _old = std::mem::replace(&mut *current.write(), FamilyHandles::of(db));
             Ok(())
         })
     }

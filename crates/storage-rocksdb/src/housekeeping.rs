@@ -32,7 +32,7 @@ impl Housekeeping {
     /// Starts the thread.
     pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (stop, stopped) = mpsc::channel();
-        let mut last_files = usage::list_files(core)?;
+        let mut last_files = usage::measure_and_count_files(core)?;
         let core = core.clone();
         let thread = syncer::spawn("holdfast-housekeeping", move || {
             let mut errors = 0;
@@ -44,7 +44,7 @@ impl Housekeeping {
                 stopped.recv_timeout(TICK_INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout)
             };
             while (0..TICKS_PER_PERIODIC_RUN).all(|_| tick(last_files)) {
-                let files = usage::list_files(&core);
+                let files = usage::measure_and_count_files(&core);
                 last_files = *files.as_ref().unwrap_or(&last_files);
                 run_periodic_tasks(&core);
                 report_background_errors(&core, &mut errors);
@@ -90,7 +90,7 @@ fn run_periodic_tasks(core: &SharedDatabase) {
 /// full, but an operator must be told. Other background errors (a failed flush, or damage found by
 /// a compaction) make the next write fail, which stops the engine.
 fn report_background_errors(core: &SharedDatabase, before: &mut u64) {
-    let now = usage::background_errors(core);
+    let now = usage::background_error_count(core);
     if now > *before {
         tracing::error!(
             count = now - *before,
@@ -101,7 +101,7 @@ fn report_background_errors(core: &SharedDatabase, before: &mut u64) {
 }
 
 fn warn_of_open_file_limit(listed: Result<u64, EngineError>) {
-    match listed.map(open_files::limit_warning) {
+    match listed.map(open_files::low_limit_warning) {
         Ok(None) => {}
         Ok(Some(shortage)) => tracing::warn!("{shortage}"),
         Err(error) => tracing::warn!(%error, "cannot count the storage engine's files"),

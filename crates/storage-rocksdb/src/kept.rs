@@ -30,21 +30,21 @@ use rocksdb::{DBRecoveryMode, IteratorMode, Options, ReadOptions};
 
 use crate::database::SharedDatabase;
 use crate::engine::RocksEngine;
-use crate::families::{Db, Handle};
+use crate::families::{Db, FamilyHandle};
 use crate::file_system::{disk_space_at, sync_directory};
-use crate::scan::{FULL_SCAN_READAHEAD_BYTES, next_key};
+use crate::scan::{FULL_SCAN_READAHEAD_BYTES, successor_key};
 
 /// The directory of all kept views (named checkpoints that survive a restart), in the data
 /// directory.
 pub(crate) const KEPT_VIEWS_DIRECTORY: &str = "kept";
 /// The marker file that says that a kept view's checkpoint is complete.
-const MARKER_FILE: &str = "KEPT";
+const COMPLETION_MARKER_FILE: &str = "KEPT";
 /// The limit on open files per view. A view is read in key order, so it needs about one table per
 /// level at a time.
 const OPEN_FILES_MAX: i32 = 48;
 
 /// The directories of the kept views.
-pub(crate) struct KeptDirectories {
+pub(crate) struct KeptViewDirectories {
     root: PathBuf,
     /// For each opened view, a flag shared with its readers that says whether the view was
     /// released. This mutex is also held while view directories are created or deleted.
@@ -53,11 +53,11 @@ pub(crate) struct KeptDirectories {
 
 type OpenViews = BTreeMap<String, Arc<AtomicBool>>;
 
-impl KeptDirectories {
+impl KeptViewDirectories {
     /// Finds the kept views (named checkpoints) in a data directory. It immediately releases those
     /// that pin too much disk space, because opening the store needs free space.
     pub(crate) fn find(data_directory: &Path) -> Result<Self, EngineError> {
-        let kept = KeptDirectories {
+        let kept = KeptViewDirectories {
             root: data_directory.join(KEPT_VIEWS_DIRECTORY),
             opened: Mutex::default(),
         };
@@ -82,7 +82,7 @@ impl KeptDirectories {
         opened.retain(|_, readers| Arc::strong_count(readers) > 1);
         for directory in list_directory(&self.root) {
             let name = directory.file_name().to_string_lossy().into_owned();
-            let mark = directory.path().join(MARKER_FILE);
+            let mark = directory.path().join(COMPLETION_MARKER_FILE);
             if opened.contains_key(&name) {
                 // Ignore a failure to update the marker's time: at worst, the view is released too
                 // early.
@@ -130,7 +130,7 @@ impl KeptDirectories {
         let directory = self.root.join(name);
         let created = Checkpoint::new(db).and_then(|checkpoint| checkpoint.create_checkpoint(&directory));
         created.map_err(io::Error::other)?;
-        File::create(directory.join(MARKER_FILE))?;
+        File::create(directory.join(COMPLETION_MARKER_FILE))?;
         directory.ancestors().take(3).try_for_each(sync_directory)
     }
 
@@ -144,7 +144,7 @@ impl KeptDirectories {
             other => other,
         };
         none_if_not_found(
-            fs::remove_file(directory.join(MARKER_FILE)).and_then(|()| sync_directory(&directory)),
+            fs::remove_file(directory.join(COMPLETION_MARKER_FILE)).and_then(|()| sync_directory(&directory)),
         )?;
         none_if_not_found(fs::remove_dir_all(directory))
     }
@@ -164,7 +164,7 @@ fn open_kept_view(
     name: &str,
 ) -> io::Result<Option<Box<dyn View>>> {
     let directory = core.kept.root.join(name);
-    match set_modified_time(&directory.join(MARKER_FILE), SystemTime::now()) {
+    match set_modified_time(&directory.join(COMPLETION_MARKER_FILE), SystemTime::now()) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     }
@@ -235,7 +235,7 @@ struct KeptView {
 
 impl KeptView {
     /// The handle of a column family. Fails if this view can no longer be read.
-    fn handle(&self, family: Family) -> Result<Handle<'_>, EngineError> {
+    fn handle(&self, family: Family) -> Result<FamilyHandle<'_>, EngineError> {
         self.core.failure_state.check()?;
         let handle = self.db.cf_handle(family.name());
         let handle = handle.filter(|_| !self.is_released.load(Ordering::SeqCst));
@@ -272,11 +272,11 @@ impl View for KeptView {
         };
         let lower = match from {
             Bound::Included(key) => key.to_vec(),
-            Bound::Excluded(key) => next_key(key),
+            Bound::Excluded(key) => successor_key(key),
             Bound::Unbounded => Vec::new(),
         };
         let upper = match to {
-            Bound::Included(key) => Some(next_key(key)),
+            Bound::Included(key) => Some(successor_key(key)),
             Bound::Excluded(key) => Some(key.to_vec()),
             Bound::Unbounded => None,
         };

@@ -13,7 +13,7 @@ use holdfast_storage::engine::{EngineError, is_disk_full_message};
 use crate::errors::{damage_error, io_error};
 use crate::failure_state::check_no_recorded_damage;
 use crate::file_system::sync_directory;
-use crate::set_aside::{DAMAGED_DATA_DIRECTORY, NEW_ID_FILE};
+use crate::set_aside::{DAMAGED_DATA_DIRECTORY, NEW_NODE_ID_FILE};
 use crate::sync_mark::SyncMark;
 
 /// The version of the data directory's layout that this release writes and reads.
@@ -30,7 +30,7 @@ const FORMAT_FILE_PREFIX: &str = "holdfast-data";
 #[derive(Debug)]
 pub(crate) struct Layout {
     root: PathBuf,
-    _lock: Lock,
+    _lock: DirectoryLock,
 }
 
 impl Layout {
@@ -45,14 +45,14 @@ impl Layout {
         match read_format(root)? {
             Some(FORMAT) => {}
             Some(newer) if newer > FORMAT => {
-                return Err(unusable_error(format!(
+                return Err(unusable_directory_error(format!(
                     "{} was written by a newer release (format {newer}, this release knows {FORMAT}); run that \
                      release or a later one: going back is not supported",
                     root.display()
                 )));
             }
             Some(older) => {
-                return Err(unusable_error(format!(
+                return Err(unusable_directory_error(format!(
                     "{} has format {older}, which this release can no longer read (it knows {FORMAT})",
                     root.display()
                 )));
@@ -94,7 +94,7 @@ impl Layout {
     }
 
     /// The table that RocksDB is ingesting now.
-    pub(crate) fn ingesting_table(&self) -> PathBuf {
+    pub(crate) fn ingest_table_path(&self) -> PathBuf {
         self.ingest_directory().join("entering.sst")
     }
 
@@ -158,9 +158,9 @@ pub(crate) fn init_directory(root: &Path, synced_through: u64) -> Result<(), Eng
 
 /// The lock of a data directory.
 #[derive(Debug)]
-pub(crate) struct Lock(File);
+pub(crate) struct DirectoryLock(File);
 
-impl Drop for Lock {
+impl Drop for DirectoryLock {
     /// Unlocks explicitly. Closing the file would not release the lock while another thread spawns
     /// a child process, because the child holds all open files between fork and exec.
     fn drop(&mut self) {
@@ -169,7 +169,7 @@ impl Drop for Lock {
 }
 
 /// Locks a data directory until the returned lock is dropped.
-pub(crate) fn lock(root: &Path) -> Result<Lock, EngineError> {
+pub(crate) fn lock(root: &Path) -> Result<DirectoryLock, EngineError> {
     let path = root.join("LOCK");
     let fail = |error: io::Error| io_error("locking the data directory", &path, &error);
     let mut file = File::options()
@@ -191,7 +191,7 @@ pub(crate) fn lock(root: &Path) -> Result<Lock, EngineError> {
                 pid if pid == std::process::id().to_string() => format!("this process itself ({pid})"),
                 pid => format!("process {pid}"),
             };
-            return Err(unusable_error(format!(
+            return Err(unusable_directory_error(format!(
                 "{} is in use by {holder}; stop that process, or use another data directory for this node",
                 root.display()
             )));
@@ -205,8 +205,8 @@ pub(crate) fn lock(root: &Path) -> Result<Lock, EngineError> {
         // Ignore a failure to write the process ID to a full disk: the node must still start, and
         // the lock works without the ID. The ballast file, which would free some space, is deleted
         // only later.
-        Err(error) if is_disk_full_message(&error.to_string()) => Ok(Lock(file)),
-        named => named.map_err(fail).map(|()| Lock(file)),
+        Err(error) if is_disk_full_message(&error.to_string()) => Ok(DirectoryLock(file)),
+        named => named.map_err(fail).map(|()| DirectoryLock(file)),
     }
 }
 
@@ -254,11 +254,11 @@ fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
             "synced",
             "FORMAT.new",
             "lost+found",
-            NEW_ID_FILE,
+            NEW_NODE_ID_FILE,
             DAMAGED_DATA_DIRECTORY,
         ];
         if !known.iter().any(|known| name == *known) {
-            return Err(unusable_error(format!(
+            return Err(unusable_directory_error(format!(
                 "{} is neither a data directory (it has no FORMAT file) nor empty (it contains {}); give this node an \
                  empty directory or its own data directory",
                 root.display(),
@@ -270,7 +270,7 @@ fn refuse_unknown_files(root: &Path) -> Result<(), EngineError> {
 }
 
 /// The error for a data directory that is not damaged, but that this process must not use.
-fn unusable_error(message: String) -> EngineError {
+fn unusable_directory_error(message: String) -> EngineError {
     EngineError::Io {
         operation: "opening the data directory",
         message,

@@ -13,16 +13,16 @@ use rocksdb::Cache;
 const CACHE_BYTES_MIN: usize = 48 << 20;
 
 /// The size of a block cache.
-pub(crate) struct CacheSize {
+pub(crate) struct BlockCacheSizer {
     full_bytes: usize,
     bytes: usize,
     /// The memory limit for the whole process. `None`: the cache keeps its full size.
     pub(crate) process_bytes_max: Option<usize>,
 }
 
-impl CacheSize {
+impl BlockCacheSizer {
     pub(crate) fn new(full_bytes: usize) -> Self {
-        CacheSize {
+        BlockCacheSizer {
             full_bytes,
             bytes: full_bytes,
             process_bytes_max: None,
@@ -72,17 +72,17 @@ mod tests {
     use super::*;
 
     /// The size at which a busy cache settles, if the rest of the process has `other_mib`.
-    fn settled_mib(size: &mut CacheSize, other_mib: usize) -> usize {
+    fn settled_mib(size: &mut BlockCacheSizer, other_mib: usize) -> usize {
         for _ in 0..200 {
             size.bytes = size.next_size((other_mib << 20) + size.bytes, size.bytes);
         }
         (size.bytes + (1 << 19)) >> 20
     }
 
-    fn half_budget_cache(budget_mib: usize) -> CacheSize {
-        CacheSize {
+    fn half_budget_cache(budget_mib: usize) -> BlockCacheSizer {
+        BlockCacheSizer {
             process_bytes_max: Some(budget_mib << 20),
-            ..CacheSize::new(budget_mib << 19)
+            ..BlockCacheSizer::new(budget_mib << 19)
         }
     }
 
@@ -96,13 +96,13 @@ mod tests {
     #[test]
     fn a_small_cache_and_one_without_a_limit_keep_their_size() {
         assert_eq!(settled_mib(&mut half_budget_cache(90), 500), 45);
-        assert_eq!(settled_mib(&mut CacheSize::new(256 << 20), 5_000), 256);
+        assert_eq!(settled_mib(&mut BlockCacheSizer::new(256 << 20), 5_000), 256);
     }
 
     #[cfg(target_os = "linux")]
     #[test]
     fn the_memory_of_this_process_counts() {
-        let mut size = CacheSize::new(256 << 20);
+        let mut size = BlockCacheSizer::new(256 << 20);
         size.process_bytes_max = Some(1 << 20);
         size.adjust(&Cache::new_lru_cache(256 << 20));
         assert_eq!(size.bytes, 128 << 20);

@@ -9,7 +9,7 @@ use holdfast_storage::engine::is_too_many_files_message;
 use rustix::process::{Resource, getrlimit};
 
 /// How to raise the limit; part of every message about it.
-const LIMIT_REMEDY: &str =
+const RAISE_LIMIT_ADVICE: &str =
     "Raise the limit with `ulimit -n`, or with LimitNOFILE in systemd, and restart this node";
 
 /// The process's limit on open files.
@@ -24,15 +24,15 @@ pub(crate) fn open_tables_max() -> i32 {
 
 /// A warning for the operator if the open-file limit is too low to keep `files` tables and blob
 /// files open.
-pub(crate) fn limit_warning(files: u64) -> Option<String> {
-    limit_warning_for(open_file_limit(), files)
+pub(crate) fn low_limit_warning(files: u64) -> Option<String> {
+    low_limit_warning_for(open_file_limit(), files)
 }
 
-fn limit_warning_for(limit: u64, files: u64) -> Option<String> {
+fn low_limit_warning_for(limit: u64, files: u64) -> Option<String> {
     (files > limit / 2).then(|| {
         format!(
             "reads are slow, because the store cannot keep its {files} files open: the limit on open files is {limit}, and \
-             should be at least {}. {LIMIT_REMEDY}",
+             should be at least {}. {RAISE_LIMIT_ADVICE}",
             4 * files
         )
     })
@@ -40,12 +40,12 @@ fn limit_warning_for(limit: u64, files: u64) -> Option<String> {
 
 /// The advice for the operator, if this operating system error says that the process has too many
 /// open files.
-pub(crate) fn limit_remedy(message: &str) -> Option<String> {
+pub(crate) fn too_many_files_remedy(message: &str) -> Option<String> {
     // "Too many open files in system" refers to the system-wide limit instead.
     let is_reached = is_too_many_files_message(message) && !message.contains("files in system");
     is_reached.then(|| {
         format!(
-            "The process has reached its limit of {} open files, but the stored data is intact. {LIMIT_REMEDY}",
+            "The process has reached its limit of {} open files, but the stored data is intact. {RAISE_LIMIT_ADVICE}",
             open_file_limit()
         )
     })
@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn a_store_with_too_many_files_names_the_limit() {
-        assert_eq!(limit_warning_for(1_024, 512), None);
-        let said = limit_warning_for(1_024, 513).unwrap();
+        assert_eq!(low_limit_warning_for(1_024, 512), None);
+        let said = low_limit_warning_for(1_024, 513).unwrap();
         assert!(said.contains("is 1024, and should be at least 2052"), "{said}");
     }
 

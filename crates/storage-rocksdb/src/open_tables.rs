@@ -29,9 +29,9 @@ const STEP_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// Whether the tables of [`POINT_READ_FAMILIES`] are open.
 #[derive(Default)]
-pub(crate) struct OpenTables(AtomicBool);
+pub(crate) struct TablesOpenFlag(AtomicBool);
 
-impl OpenTables {
+impl TablesOpenFlag {
     /// Whether all tables of this family are open, so that a read does not have to open a file.
     pub(crate) fn are_all_open(&self, family: Family) -> bool {
         self.0.load(Ordering::Relaxed) && POINT_READ_FAMILIES.contains(&family)
@@ -80,7 +80,7 @@ impl TableOpener {
         while began.elapsed() < STEP_TIME_MAX
             && let Some((family, key)) = remaining.pop()
         {
-            open_tables_at(core, family, &key)?;
+            open_tables_covering_key(core, family, &key)?;
         }
         Ok(remaining.is_empty())
     }
@@ -107,7 +107,7 @@ fn first_key_of_each_table(core: &SharedDatabase) -> Result<Vec<(Family, Vec<u8>
 
 /// Opens all tables whose key range includes `key`, by seeking an iterator to it. A point lookup
 /// would stop at the newest table that has the key.
-fn open_tables_at(core: &SharedDatabase, family: Family, key: &[u8]) -> Result<(), rocksdb::Error> {
+fn open_tables_covering_key(core: &SharedDatabase, family: Family, key: &[u8]) -> Result<(), rocksdb::Error> {
     let mut options = ReadOptions::default();
     options.set_iterate_upper_bound([key, b"\0"].concat());
     let handle = core.handle(family);

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 thread_local! {
     /// Whether this thread is within [`without_disk_wait`].
-    static MUST_NOT_WAIT: Cell<bool> = const { Cell::new(false) };
+    static MUST_NOT_WAIT_FOR_DISK: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Whether RocksDB has called this module's [`pread`]. A RocksDB library that was built with other
@@ -32,7 +32,7 @@ pub(crate) fn without_disk_wait<T>(read: impl FnOnce() -> T) -> Option<T> {
     struct AllowWaitOnDrop;
     impl Drop for AllowWaitOnDrop {
         fn drop(&mut self) {
-            MUST_NOT_WAIT.set(false);
+            MUST_NOT_WAIT_FOR_DISK.set(false);
         }
     }
     // Give up while other reads may be waiting for the disk. Some kernels start reading a missing
@@ -41,7 +41,7 @@ pub(crate) fn without_disk_wait<T>(read: impl FnOnce() -> T) -> Option<T> {
     if !IS_PREAD_INTERCEPTED.load(Ordering::Relaxed) || BLOCKING_READS_IN_FLIGHT.load(Ordering::Relaxed) > 0 {
         return None;
     }
-    MUST_NOT_WAIT.set(true);
+    MUST_NOT_WAIT_FOR_DISK.set(true);
     let _reset = AllowWaitOnDrop;
     Some(read())
 }
@@ -50,7 +50,7 @@ pub(crate) fn without_disk_wait<T>(read: impl FnOnce() -> T) -> Option<T> {
 /// As for `pread(2)`.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn pread(file: c_int, buffer: *mut c_void, bytes: usize, offset: i64) -> isize {
-    if MUST_NOT_WAIT.get() {
+    if MUST_NOT_WAIT_FOR_DISK.get() {
         let part = libc::iovec {
             iov_base: buffer,
             iov_len: bytes,
@@ -76,7 +76,7 @@ unsafe extern "C" fn pread(file: c_int, buffer: *mut c_void, bytes: usize, offse
 /// As for `open(2)`.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn open(path: *const c_char, flags: c_int, mut rest: ...) -> c_int {
-    if MUST_NOT_WAIT.get() {
+    if MUST_NOT_WAIT_FOR_DISK.get() {
         // SAFETY: each thread has an `errno`.
         unsafe { *libc::__errno_location() = libc::EAGAIN };
         return -1;

@@ -11,9 +11,9 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
-use crate::blocking::{may_block, run_blocking};
+use crate::blocking::{thread_may_block, run_blocking};
 use crate::database::SharedDatabase;
-use crate::families::{Db, Handle};
+use crate::families::{Db, FamilyHandle};
 
 /// Maximum number and size of the rows that are read from files at a time.
 const READ_AHEAD_ROWS_MAX: usize = 512;
@@ -24,7 +24,7 @@ const READ_AHEAD_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const FULL_SCAN_READAHEAD_BYTES: usize = 256 << 10;
 
 /// The smallest key above this one.
-pub(crate) fn next_key(key: &[u8]) -> Vec<u8> {
+pub(crate) fn successor_key(key: &[u8]) -> Vec<u8> {
     [key, b"\0"].concat()
 }
 
@@ -32,7 +32,7 @@ pub(crate) fn next_key(key: &[u8]) -> Vec<u8> {
 pub(crate) struct Scan<'v> {
     core: &'v SharedDatabase,
     snapshot: &'v SnapshotWithThreadMode<'v, Db>,
-    family: &'v Handle<'v>,
+    family: &'v FamilyHandle<'v>,
     /// The lower bound is inclusive, and the upper bound is exclusive.
     lower: Option<Vec<u8>>,
     upper: Option<Vec<u8>>,
@@ -53,7 +53,7 @@ impl<'v> Scan<'v> {
     pub(crate) fn new(
         core: &'v SharedDatabase,
         snapshot: &'v SnapshotWithThreadMode<'v, Db>,
-        family: &'v Handle<'v>,
+        family: &'v FamilyHandle<'v>,
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
         direction: Direction,
@@ -64,11 +64,11 @@ impl<'v> Scan<'v> {
             family,
             lower: match from {
                 Bound::Included(key) => Some(key.to_vec()),
-                Bound::Excluded(key) => Some(next_key(key)),
+                Bound::Excluded(key) => Some(successor_key(key)),
                 Bound::Unbounded => None,
             },
             upper: match to {
-                Bound::Included(key) => Some(next_key(key)),
+                Bound::Included(key) => Some(successor_key(key)),
                 Bound::Excluded(key) => Some(key.to_vec()),
                 Bound::Unbounded => None,
             },
@@ -92,7 +92,7 @@ impl<'v> Scan<'v> {
     }
 
     /// Opens RocksDB's iterator at the first row. `None`: no key can be between the bounds.
-    fn open(&self) -> Option<DBRawIteratorWithThreadMode<'v, Db>> {
+    fn open_iterator(&self) -> Option<DBRawIteratorWithThreadMode<'v, Db>> {
         if let (Some(lower), Some(upper)) = (&self.lower, &self.upper)
             && lower >= upper
         {
@@ -103,7 +103,7 @@ impl<'v> Scan<'v> {
         if !self.fills_cache {
             options.set_readahead_size(FULL_SCAN_READAHEAD_BYTES);
         }
-        if self.stride == 0 && !may_block() {
+        if self.stride == 0 && !thread_may_block() {
             options.set_read_tier(ReadTier::BlockCache);
         }
         if let Some(lower) = &self.lower {
@@ -122,7 +122,7 @@ impl<'v> Scan<'v> {
 
     fn next_row(&mut self) -> Result<Option<Row>, rocksdb::Error> {
         match (&mut self.rows, self.direction) {
-            (None, _) => self.rows = self.open(),
+            (None, _) => self.rows = self.open_iterator(),
             (Some(rows), Direction::Forward) => rows.next(),
             (Some(rows), Direction::Backward) => rows.prev(),
         }
@@ -138,7 +138,7 @@ impl<'v> Scan<'v> {
 
     /// Converts the result of an iterator step into the scan's next item. Anything but a row ends
     /// the scan.
-    fn finish_step(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
+    fn step_to_scan_item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
         let failed = |error| {
             self.core
@@ -151,7 +151,7 @@ impl<'v> Scan<'v> {
     /// Restarts the iterator after the last row, this time with disk reads allowed.
     fn allow_disk_reads(&mut self) {
         match (self.last.take(), self.direction) {
-            (Some(last), Direction::Forward) => self.lower = Some(next_key(&last)),
+            (Some(last), Direction::Forward) => self.lower = Some(successor_key(&last)),
             (Some(last), Direction::Backward) => self.upper = Some(last.to_vec()),
             (None, _) => {}
         }
@@ -166,7 +166,7 @@ impl<'v> Scan<'v> {
             if let Ok(Some((key, value))) = &step {
                 bytes += key.len() + value.len();
             }
-            let item = self.finish_step(step);
+            let item = self.step_to_scan_item(step);
             self.ahead.extend(item);
         }
         self.stride = (self.stride * 4).min(READ_AHEAD_ROWS_MAX);
@@ -184,7 +184,7 @@ impl Iterator for Scan<'_> {
                     if let Ok(Some((key, _))) = &step {
                         self.last = Some(key.clone());
                     }
-                    return self.finish_step(step);
+                    return self.step_to_scan_item(step);
                 }
             }
         }

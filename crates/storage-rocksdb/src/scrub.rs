@@ -5,7 +5,7 @@ use holdfast_types::Family;
 use rocksdb::ReadOptions;
 
 use crate::database::SharedDatabase;
-use crate::scan::{FULL_SCAN_READAHEAD_BYTES, next_key};
+use crate::scan::{FULL_SCAN_READAHEAD_BYTES, successor_key};
 
 /// Reads about `bytes_max` bytes of rows from this key on. The block cache stays as it is, so that
 /// other reads stay fast. Blocks in the cache are not read from disk again.
@@ -27,7 +27,7 @@ pub(crate) fn check_rows(
     while let Some((key, value)) = rows.item() {
         bytes += (key.len() + value.len()) as u64;
         if bytes >= bytes_max {
-            let next = Some(next_key(key).into());
+            let next = Some(successor_key(key).into());
             return Ok(RowCheckResult { bytes, next });
         }
         rows.next();

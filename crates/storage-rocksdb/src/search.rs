@@ -73,10 +73,10 @@ fn search_decoded_forms(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])
     } else if name.starts_with("MANIFEST-") {
         without_headers(7);
     } else if name.ends_with(".sst") {
-        search_keys(bytes, search);
+        search_prefix_compressed_keys(bytes, search);
         for block in (0..bytes.len()).filter_map(|at| decompress(&bytes[at..])) {
             search(&block);
-            search_keys(&block, search);
+            search_prefix_compressed_keys(&block, search);
         }
     }
 }
@@ -84,12 +84,12 @@ fn search_decoded_forms(path: &Path, bytes: &[u8], search: &mut dyn FnMut(&[u8])
 /// Calls `search` with each prefix-compressed key, expanded. An entry has three lengths: of the
 /// shared prefix, of the rest of the key, and of the value. A run of entries begins with a whole
 /// key.
-fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
+fn search_prefix_compressed_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
     let mut key = Vec::new();
     for start in (0..block.len()).filter(|at| block[*at] == 0) {
         let mut rest = &block[start..];
         key.clear();
-        while let Some((shared, own)) = read_entry(&mut rest) {
+        while let Some((shared, own)) = read_block_entry(&mut rest) {
             if shared > key.len() || (shared == 0) != key.is_empty() || own.is_empty() {
                 break;
             }
@@ -104,7 +104,7 @@ fn search_keys(block: &[u8], search: &mut dyn FnMut(&[u8])) {
 
 /// Consumes one entry of a table block. Returns the length of the prefix that its key shares with
 /// the previous key, and the rest of its key.
-fn read_entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
+fn read_block_entry<'b>(rest: &mut &'b [u8]) -> Option<(usize, &'b [u8])> {
     let (shared, own_len, value_len) = (read_varint(rest)?, read_varint(rest)?, read_varint(rest)?);
     let own = rest.split_off(..own_len).filter(|_| own_len <= KEY_LEN_MAX)?;
     rest.split_off(..value_len)?;

@@ -19,13 +19,13 @@ use crate::file_system::{disk_space_at, sync_directory};
 use crate::layout::{self, DAMAGE_RECORD_FILE};
 
 /// The file with the ID that the node uses since its damaged data was moved aside.
-pub(crate) const NEW_ID_FILE: &str = "REBUILT";
+pub(crate) const NEW_NODE_ID_FILE: &str = "REBUILT";
 /// The directory with the damaged data.
 pub(crate) const DAMAGED_DATA_DIRECTORY: &str = "damaged";
 /// The file that holds the node's new ID while the damaged data is being moved.
-const PENDING_ID_FILE: &str = "REBUILT.new";
+const PENDING_NODE_ID_FILE: &str = "REBUILT.new";
 /// The entries of the data directory that stay in place when damaged data is moved aside.
-const UNMOVED_ENTRIES: [&str; 4] = ["LOCK", "lost+found", PENDING_ID_FILE, DAMAGED_DATA_DIRECTORY];
+const ENTRIES_LEFT_IN_PLACE: [&str; 4] = ["LOCK", "lost+found", PENDING_NODE_ID_FILE, DAMAGED_DATA_DIRECTORY];
 /// The subdirectories that hold most of the damaged data.
 const STORE_DIRECTORIES: [&str; 4] = ["db", "ingest", "staged", crate::kept::KEPT_VIEWS_DIRECTORY];
 
@@ -52,7 +52,7 @@ impl QuarantinedData {
     }
 
     /// Whether the quarantine directory still holds the damaged store's data files.
-    pub(crate) fn has_rows(&self) -> bool {
+    pub(crate) fn has_store_files(&self) -> bool {
         STORE_DIRECTORIES
             .iter()
             .any(|store| self.directory().join(store).exists())
@@ -78,7 +78,7 @@ impl QuarantinedData {
             if !note.exists() {
                 fs::write(note, format!("{why}\n"))?;
             }
-            let mut planned = File::create(self.root.join(PENDING_ID_FILE))?;
+            let mut planned = File::create(self.root.join(PENDING_NODE_ID_FILE))?;
             writeln!(planned, "{new_id}")?;
             planned.sync_all()?;
             sync_directory(&self.root)?;
@@ -90,7 +90,7 @@ impl QuarantinedData {
     /// Moves the damaged data, and then puts the pending node ID into effect. The directory must be
     /// locked.
     fn finish_move(&self) -> io::Result<()> {
-        if read_line(&self.root.join(PENDING_ID_FILE))?.is_none() {
+        if read_line(&self.root.join(PENDING_NODE_ID_FILE))?.is_none() {
             // Another process has already finished the move.
             return Ok(());
         }
@@ -99,12 +99,12 @@ impl QuarantinedData {
         let entries: Vec<_> = fs::read_dir(&self.root)?.collect::<io::Result<_>>()?;
         for entry in entries {
             let name = entry.file_name();
-            if !UNMOVED_ENTRIES.iter().any(|stays| name == *stays) {
+            if !ENTRIES_LEFT_IN_PLACE.iter().any(|stays| name == *stays) {
                 fs::rename(entry.path(), directory.join(&name))?;
             }
         }
         sync_directory(&directory)?;
-        fs::rename(self.root.join(PENDING_ID_FILE), self.root.join(NEW_ID_FILE))?;
+        fs::rename(self.root.join(PENDING_NODE_ID_FILE), self.root.join(NEW_NODE_ID_FILE))?;
         sync_directory(&self.root)
     }
 
@@ -115,11 +115,11 @@ impl QuarantinedData {
             |name: &str| read_line(&self.root.join(name)).map_err(|error| self.to_engine_error(&error));
         // An incomplete pending ID file is ignored: it stems from a crash before anything was
         // moved.
-        if read(PENDING_ID_FILE)?.is_some() {
+        if read(PENDING_NODE_ID_FILE)?.is_some() {
             let _lock = layout::lock(&self.root)?;
             self.finish_move().map_err(|error| self.to_engine_error(&error))?;
         }
-        read(NEW_ID_FILE)
+        read(NEW_NODE_ID_FILE)
     }
 
     /// The size of the damaged data, bytes.
@@ -131,7 +131,7 @@ impl QuarantinedData {
     /// and returns whether it did. The directory remains, with the record of the damage.
     pub fn make_room(&self, free_bytes_min: u64) -> Result<bool, EngineError> {
         let stores = STORE_DIRECTORIES.map(|store| self.directory().join(store));
-        if !self.has_rows() || disk_space_at(&self.root)?.free_bytes >= free_bytes_min {
+        if !self.has_store_files() || disk_space_at(&self.root)?.free_bytes >= free_bytes_min {
             return Ok(false);
         }
         for store in stores.iter().filter(|store| store.exists()) {
@@ -231,10 +231,10 @@ mod tests {
     fn an_interrupted_move_is_completed_at_the_next_start() {
         let (root, data) = damaged_directory();
         // The process ended while it stored the new id: nothing has moved.
-        fs::write(root.path().join(PENDING_ID_FILE), "nod").unwrap();
+        fs::write(root.path().join(PENDING_NODE_ID_FILE), "nod").unwrap();
         assert_eq!((data.new_id().unwrap(), data.exists()), (None, false));
         // The process ended after the first files had moved.
-        fs::write(root.path().join(PENDING_ID_FILE), "node 4\n").unwrap();
+        fs::write(root.path().join(PENDING_NODE_ID_FILE), "node 4\n").unwrap();
         fs::create_dir(data.directory()).unwrap();
         fs::rename(root.path().join("FORMAT"), data.directory().join("FORMAT")).unwrap();
         assert_eq!(data.new_id().unwrap().as_deref(), Some("node 4"));
@@ -255,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_message_about_damage_can_be_told_without_advice() {
-        let told = crate::errors::read_damage_error("a row is wrong").to_string();
+        let told = crate::errors::damage_on_read_error("a row is wrong").to_string();
         assert_eq!(
             strip_replacement_advice(&told),
             "the data directory is damaged: a row is wrong"

@@ -30,13 +30,13 @@ const METADATA_EXTENSION: &str = "note";
 const TABLE_BYTES_MAX: u64 = 256 << 20;
 /// The maximum number of tables that are built concurrently. Building a table takes only a few
 /// times as long as reading its rows, so a single sender of rows cannot keep more threads busy.
-const TABLES_AT_ONCE_MAX: usize = 8;
+const CONCURRENT_TABLE_BUILDS_MAX: usize = 8;
 
 /// Computes the bulk load limits for a memory budget. Buffered rows may use the quarter of the
 /// budget that is reserved for memtables, because those are idle during a bulk load.
 pub(crate) fn limits_for_budget(memory_budget_bytes: u64) -> StagingLimits {
     let cpus = available_parallelism().map_or(2, usize::from);
-    let tables_at_once = cpus.clamp(2, TABLES_AT_ONCE_MAX);
+    let tables_at_once = cpus.clamp(2, CONCURRENT_TABLE_BUILDS_MAX);
     // Leave room for one more table than are being built: the one whose rows are still being
     // buffered.
     let table_bytes = memory_budget_bytes / 4 / (tables_at_once as u64 + 1);

@@ -105,7 +105,7 @@ impl SyncMark {
         };
         self.file
             .write_all_at(&encode(next), next.counter % 2 * SLOT_STRIDE)
-            .map_err(|error| mark_io_error("writing the synced-through mark", &error))?;
+            .map_err(|error| sync_mark_io_error("writing the synced-through mark", &error))?;
         *last = next;
         Ok(())
     }
@@ -114,11 +114,11 @@ impl SyncMark {
     pub(crate) fn sync(&self) -> Result<(), EngineError> {
         self.file
             .sync_data()
-            .map_err(|error| mark_io_error("syncing the synced-through mark", &error))
+            .map_err(|error| sync_mark_io_error("syncing the synced-through mark", &error))
     }
 }
 
-fn mark_io_error(operation: &'static str, error: &std::io::Error) -> EngineError {
+fn sync_mark_io_error(operation: &'static str, error: &std::io::Error) -> EngineError {
     EngineError::Io {
         operation,
         message: with_remedy(error.to_string()),

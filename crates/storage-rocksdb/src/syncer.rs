@@ -25,7 +25,7 @@ use crate::write::write;
 /// durable.
 const MARK_SYNC_INTERVAL: Duration = Duration::from_millis(50);
 
-struct Waiter {
+struct SyncRequest {
     write: Option<(Batch, Written)>,
     answer: oneshot::Sender<Result<Seq, EngineError>>,
 }
@@ -33,15 +33,15 @@ struct Waiter {
 /// The threads that sync the write-ahead log and the sync mark file, which records how far that log
 /// is durable. Dropping this value waits for the sync in progress, and for a last sync of the mark
 /// file.
-pub(crate) struct Syncer {
+pub(crate) struct WalSyncer {
     /// Callers that wait for a sync. The channel needs no bound, because each caller sends one
     /// waiter at a time. `None` only while dropping.
-    waiters: Option<mpsc::Sender<Waiter>>,
+    waiters: Option<mpsc::Sender<SyncRequest>>,
     threads: Vec<JoinHandle<()>>,
     fail_next: Arc<AtomicBool>,
 }
 
-impl Syncer {
+impl WalSyncer {
     /// Starts the threads.
     pub(crate) fn start(core: &Arc<SharedDatabase>) -> Result<Self, EngineError> {
         let (waiters, queue) = mpsc::channel();
@@ -52,7 +52,7 @@ impl Syncer {
         let log = {
             let (core, fail_next) = (core.clone(), fail_next.clone());
             spawn("holdfast-sync", move || {
-                sync_log(&core, &queue, &nudge, &fail_next)
+                run_wal_syncer(&core, &queue, &nudge, &fail_next)
             })?
         };
         let mark = {
@@ -74,7 +74,7 @@ impl Syncer {
     ) -> Result<Seq, EngineError> {
         core.failure_state.check()?;
         let (sender, answer) = oneshot::channel();
-        let waiter = Waiter {
+        let waiter = SyncRequest {
             write,
             answer: sender,
         };
@@ -98,7 +98,7 @@ impl Syncer {
     }
 }
 
-impl Drop for Syncer {
+impl Drop for WalSyncer {
     fn drop(&mut self) {
         drop(self.waiters.take());
         for thread in self.threads.drain(..) {
@@ -122,9 +122,9 @@ pub(crate) fn spawn(
         })
 }
 
-fn sync_log(
+fn run_wal_syncer(
     core: &SharedDatabase,
-    queue: &mpsc::Receiver<Waiter>,
+    queue: &mpsc::Receiver<SyncRequest>,
     nudge: &mpsc::SyncSender<()>,
     fail_next: &AtomicBool,
 ) {

@@ -54,7 +54,7 @@ use rocksdb::{
     Env, LogLevel, LruCacheOptions, Options, WriteBufferManager,
 };
 
-use crate::memory::CacheSize;
+use crate::memory::BlockCacheSizer;
 use crate::{erasure, open_files};
 
 const MIB: usize = 1 << 20;
@@ -71,10 +71,10 @@ const CACHE_SHARD_BYTES_MIN: usize = 4 * MIB;
 /// The target size of the tables in the first level after level 0. It is small because, on a disk
 /// mounted with `discard`, deleting a table blocks syncs for a time that grows with the table's
 /// size.
-const BASE_TABLE_BYTES: u64 = 16 << 20;
+const BASE_LEVEL_TABLE_BYTES: u64 = 16 << 20;
 
 /// The maximum input size of one compaction.
-pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * BASE_TABLE_BYTES;
+pub(crate) const COMPACTION_BYTES_MAX: u64 = 100 * BASE_LEVEL_TABLE_BYTES;
 
 /// How many tables collect in level 0 before they are merged into the next level. All families are
 /// flushed together, so a table in level 0 is much smaller than a full memtable. With RocksDB's
@@ -126,7 +126,7 @@ const COMPACT_ON_DELETION: &str = "table_properties_collectors={{id=CompactOnDel
 /// The shared caches and the sizes derived from the memory budget.
 pub(crate) struct Tuning {
     pub(crate) cache: Cache,
-    pub(crate) cache_size: Mutex<CacheSize>,
+    pub(crate) cache_size: Mutex<BlockCacheSizer>,
     buffers: WriteBufferManager,
     buffer_bytes: usize,
 }
@@ -181,7 +181,7 @@ impl Tuning {
                 cache.clone(),
             ),
             cache,
-            cache_size: Mutex::new(CacheSize::new(budget)),
+            cache_size: Mutex::new(BlockCacheSizer::new(budget)),
             buffer_bytes,
         }
     }
@@ -231,7 +231,7 @@ impl Tuning {
     pub(crate) fn families(&self) -> Vec<ColumnFamilyDescriptor> {
         let mut families = vec![ColumnFamilyDescriptor::new(
             rocksdb::DEFAULT_COLUMN_FAMILY_NAME,
-            self.kind_options(FamilyKind::Small),
+            self.family_kind_options(FamilyKind::Small),
         )];
         families.extend(
             Family::ALL
@@ -243,7 +243,7 @@ impl Tuning {
 
     /// The options of one family. Tables to ingest are built with the same options.
     pub(crate) fn family_options(&self, family: Family) -> Options {
-        let mut options = self.kind_options(FamilyKind::of(family));
+        let mut options = self.family_kind_options(FamilyKind::of(family));
         match family {
             Family::RaftLog => {
                 options.set_enable_blob_files(true);
@@ -263,7 +263,7 @@ impl Tuning {
         options
     }
 
-    fn kind_options(&self, kind: FamilyKind) -> Options {
+    fn family_kind_options(&self, kind: FamilyKind) -> Options {
         // Evict a table's blocks from the cache as soon as compaction has replaced it. Otherwise
         // its filter and index would keep their priority, and displace those of tables in use. The
         // crate has no method for this option.
@@ -271,7 +271,7 @@ impl Tuning {
             .get_options_from_string("uncache_aggressiveness=300")
             .expect("RocksDB knows this option");
         options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_target_file_size_base(BASE_TABLE_BYTES);
+        options.set_target_file_size_base(BASE_LEVEL_TABLE_BYTES);
         options.set_max_compaction_bytes(COMPACTION_BYTES_MAX);
         options.set_target_file_size_multiplier(2);
         options.set_compression_type(DBCompressionType::Lz4);

@@ -58,7 +58,7 @@ pub(crate) fn write_stall_state(core: &SharedDatabase) -> WriteStallState {
 }
 
 /// How close the most backlogged family is to a write stall. See `Engine::backlog`.
-pub(crate) fn backlog_ratio(core: &SharedDatabase) -> f64 {
+pub(crate) fn compaction_backlog_ratio(core: &SharedDatabase) -> f64 {
     let mut most = f64::from(write_stall_state(core) != WriteStallState::None);
     for family in Family::ALL {
         for (property, usual, near_stall) in STALL_THRESHOLDS {
@@ -72,7 +72,7 @@ pub(crate) fn backlog_ratio(core: &SharedDatabase) -> f64 {
 }
 
 /// How many flushes and compactions have failed since the engine was opened.
-pub(crate) fn background_errors(core: &SharedDatabase) -> u64 {
+pub(crate) fn background_error_count(core: &SharedDatabase) -> u64 {
     database_property(core, properties::BACKGROUND_ERRORS)
 }
 
@@ -146,7 +146,7 @@ fn family_property(core: &SharedDatabase, family: Family, property: &CStr) -> Re
 /// Lists the store's files, and returns the number of tables and blob files. It also updates
 /// `wal_bytes` with the size of all write-ahead logs, including those kept for recycling. The
 /// listing takes longer with more data, so it is not part of [`measure_and_publish`].
-pub(crate) fn list_files(core: &SharedDatabase) -> Result<u64, EngineError> {
+pub(crate) fn measure_and_count_files(core: &SharedDatabase) -> Result<u64, EngineError> {
     let directory = core.layout.db();
     let entries = fs::read_dir(&directory).map_err(|error| io_error("listing", &directory, &error))?;
     let (mut wal_bytes, mut tables) = (0, 0);

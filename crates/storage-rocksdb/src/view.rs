@@ -17,16 +17,16 @@ use holdfast_types::Family;
 use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
-use crate::blocking::{may_block, run_blocking};
+use crate::blocking::{thread_may_block, run_blocking};
 use crate::database::SharedDatabase;
-use crate::families::{Db, Families};
+use crate::families::{Db, FamilyHandles};
 use crate::page_cache;
 use crate::scan::Scan;
 
 /// A snapshot and its read options, which are built once for all reads.
 struct ReadSnapshot<'a> {
     snapshot: SnapshotWithThreadMode<'a, Db>,
-    families: Families<'a>,
+    families: FamilyHandles<'a>,
     options: ReadOptions,
     /// Options for reads that use only memory, and fail instead of reading from disk.
     memory_only: ReadOptions,
@@ -143,7 +143,7 @@ const MULTI_GET_ROWS_MIN: usize = 64;
 #[async_trait]
 impl View for RocksView {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if may_block() {
+        if thread_may_block() {
             return self.read_blocking(family, key);
         }
         match self.get_non_blocking(family, key)? {

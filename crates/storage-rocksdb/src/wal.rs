@@ -20,7 +20,7 @@ use crc32c::crc32c;
 const BLOCK_LEN: usize = 32 * 1024;
 
 /// The header of a fragment without a log number: checksum 4 bytes, length 2, type 1.
-const SHORT_HEADER_LEN: usize = 7;
+const HEADER_WITHOUT_LOG_NUMBER_LEN: usize = 7;
 
 /// The header of a fragment in our logs: checksum 4 bytes, length 2, type 1, log number 4.
 const HEADER_LEN: usize = 11;
@@ -103,7 +103,7 @@ impl WalBatchReader {
         loop {
             let left = &self.block[self.at..];
             // The remaining bytes of the block or the file are too few for a fragment header.
-            if left.len() < SHORT_HEADER_LEN {
+            if left.len() < HEADER_WITHOUT_LOG_NUMBER_LEN {
                 if !self.next_block()? {
                     return Ok(None);
                 }

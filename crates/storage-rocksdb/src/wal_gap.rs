@@ -44,14 +44,14 @@ use crate::wal::WalBatchReader;
 
 /// A log file.
 #[derive(Debug)]
-struct Log {
+struct WalFile {
     number: u64,
     path: PathBuf,
 }
 
 /// The first missing sequence number, and where it is missing.
 #[derive(Debug)]
-struct Gap {
+struct SequenceGap {
     missing: u64,
     /// The sequence number that was found instead of the missing one.
     found: u64,
@@ -63,16 +63,16 @@ struct Gap {
 
 /// Drops everything after a gap in the write-ahead log's sequence numbers. Fails if synced data is
 /// missing. `no_logs` must be a directory that contains no log files.
-pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
+pub(crate) fn truncate_wal_if_gap(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
     let (in_tables, first_log) =
-        read_manifest(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
+        last_flushed_sequence_and_first_wal(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
     let logs = list_logs_from(db, first_log)?;
     let Some(gap) = find_gap(&logs, in_tables + 1)? else {
         return Ok(());
     };
     let kept_through = gap.missing - 1;
     if kept_through < synced_through {
-        return Err(diagnosis::short_log_error(db, synced_through, kept_through));
+        return Err(diagnosis::truncated_wal_error(db, synced_through, kept_through));
     }
     tracing::warn!(
         log = %logs[gap.log].path.display(),
@@ -89,7 +89,7 @@ pub(crate) fn truncate_after_gap(db: &Path, no_logs: &Path, synced_through: u64)
 /// nothing. It is opened with only the empty `default` family, and with a log directory that
 /// contains no logs. Opening the store read-only without logs does not work: RocksDB crashes if the
 /// manifest names synced logs.
-fn read_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error> {
+fn last_flushed_sequence_and_first_wal(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error> {
     let mut options = Options::default();
     options.set_wal_dir(no_logs);
     // Discard RocksDB's log messages here. It repeats them, in its own log file, when the store is
@@ -101,7 +101,7 @@ fn read_manifest(db: &Path, no_logs: &Path) -> Result<(u64, u64), rocksdb::Error
 }
 
 /// The logs from this number on, oldest first.
-fn list_logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
+fn list_logs_from(db: &Path, first: u64) -> Result<Vec<WalFile>, EngineError> {
     let fail = |error: io::Error| io_error("reading", db, &error);
     let mut logs = Vec::new();
     for entry in fs::read_dir(db).map_err(fail)? {
@@ -110,7 +110,7 @@ fn list_logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
             .file_name()
             .and_then(|name| name.to_str()?.strip_suffix(".log")?.parse().ok());
         if let Some(number) = number.filter(|number| *number >= first) {
-            logs.push(Log { number, path });
+            logs.push(WalFile { number, path });
         }
     }
     logs.sort_by_key(|log| log.number);
@@ -120,14 +120,14 @@ fn list_logs_from(db: &Path, first: u64) -> Result<Vec<Log>, EngineError> {
 /// The first gap in the sequence numbers of these write-ahead logs. After damage in a log, the
 /// search continues with the next log. So does RocksDB, but only if that log begins with exactly
 /// the next number.
-fn find_gap(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
-    for (log, Log { number, path }) in logs.iter().enumerate() {
+fn find_gap(logs: &[WalFile], mut next: u64) -> Result<Option<SequenceGap>, EngineError> {
+    for (log, WalFile { number, path }) in logs.iter().enumerate() {
         let fail = |error: io::Error| io_error("reading", path, &error);
         let mut batches = WalBatchReader::open(path, *number).map_err(fail)?;
         let mut keep_bytes = 0;
         while let Some(batch) = batches.next().map_err(fail)? {
             if batch.first > next {
-                return Ok(Some(Gap {
+                return Ok(Some(SequenceGap {
                     missing: next,
                     found: batch.first,
                     log,
@@ -143,7 +143,7 @@ fn find_gap(logs: &[Log], mut next: u64) -> Result<Option<Gap>, EngineError> {
 
 /// Deletes the logs after the gap, newest first, and then truncates the log that has the gap. After
 /// a crash in between, the gap is still there, so the next start finishes the work.
-fn truncate_at_gap(db: &Path, logs: &[Log], gap: &Gap) -> Result<(), EngineError> {
+fn truncate_at_gap(db: &Path, logs: &[WalFile], gap: &SequenceGap) -> Result<(), EngineError> {
     let operation = "dropping what is behind a gap in the log";
     for log in logs[gap.log + 1..].iter().rev() {
         fs::remove_file(&log.path).map_err(|error| io_error(operation, &log.path, &error))?;

@@ -32,7 +32,7 @@ pub(crate) fn write(core: &SharedDatabase, batch: &Batch) -> Result<Seq, EngineE
 /// Writes a batch, while the thread's other tasks run on another thread. RocksDB may delay or block
 /// writers, and even a write to the page cache can wait for a stalled disk.
 pub(crate) fn write_to_rocksdb(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
-    let rocks = rocks_batch(core, batch);
+    let rocks = to_rocksdb_batch(core, batch);
     // Skip an empty batch, which would reach the write-ahead log but no memtable. An ingest assumes
     // that the log is empty whenever the memtables are.
     if rocks.is_empty() {
@@ -50,7 +50,7 @@ pub(crate) fn write_to_rocksdb(core: &SharedDatabase, batch: &Batch) -> Result<(
 /// has stopped because the disk is full.
 fn write_after_stall(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineError> {
     while usage::write_stall_state(core) == WriteStallState::Stopped {
-        if usage::background_errors(core) > 0 {
+        if usage::background_error_count(core) > 0 {
             return Err(core.failure_state.stop(EngineError::Io {
                 operation: "write",
                 message: "compaction has failed, so writes are blocked. Most likely the disk is full: free some space, then \
@@ -61,11 +61,11 @@ fn write_after_stall(core: &SharedDatabase, batch: &Batch) -> Result<(), EngineE
         std::thread::sleep(STALL_POLL_INTERVAL);
     }
     core.db
-        .write(rocks_batch(core, batch))
+        .write(to_rocksdb_batch(core, batch))
         .map_err(|error| core.failure_state.stop_on_rocks_error("write", &error))
 }
 
-fn rocks_batch(core: &SharedDatabase, batch: &Batch) -> WriteBatch {
+fn to_rocksdb_batch(core: &SharedDatabase, batch: &Batch) -> WriteBatch {
     let mut rocks = WriteBatch::with_capacity_bytes(encoded_bytes_max(batch));
     let families = core.db.families();
     for op in &batch.ops {

@@ -69,7 +69,7 @@ pub fn encode(command: &Command) -> Bytes {
             seed: sequenced.seed,
             stamp: sequenced.stamp.0,
             rows: sequenced.rows.clone(),
-            evaluated: sequenced.evaluated.iter().map(evaluated_to_proto).collect(),
+            evaluated: sequenced.evaluated.iter().map(sequenced_change_to_proto).collect(),
         }),
     };
     let message = proto::Command {
@@ -97,13 +97,13 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
             });
         }
     }
-    let message = proto::Command::decode(bytes.slice(1..)).map_err(|error| body_error(error.to_string()))?;
+    let message = proto::Command::decode(bytes.slice(1..)).map_err(|error| undecodable_body_error(error.to_string()))?;
     if message.level > FEATURE_LEVEL {
         return Err(UndecodableCommand::Level { level: message.level });
     }
     let body = match message
         .body
-        .ok_or_else(|| body_error("this build does not know its kind"))?
+        .ok_or_else(|| undecodable_body_error("this build does not know its kind"))?
     {
         Kind::Mutate(mutation) => Body::Mutate(mutation_from_proto(mutation)?),
         Kind::Tick(proto::Tick {}) => Body::Tick,
@@ -122,14 +122,14 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
         Kind::Sequenced(sequenced) => Body::Sequenced(SequencedWrites {
             base: sequenced.base[..]
                 .try_into()
-                .map_err(|_| body_error("the digest of its state does not have 16 bytes"))?,
+                .map_err(|_| undecodable_body_error("the digest of its state does not have 16 bytes"))?,
             seed: sequenced.seed,
             stamp: Stamp(sequenced.stamp),
             rows: sequenced.rows,
             evaluated: sequenced
                 .evaluated
                 .into_iter()
-                .map(evaluated_from_proto)
+                .map(sequenced_change_from_proto)
                 .collect::<Result<_, _>>()?,
         }),
     };
@@ -149,24 +149,24 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
 }
 
 fn decode_era(number: u32) -> Result<Era, UndecodableCommand> {
-    Era::numbered(number).ok_or_else(|| body_error(format!("there is no era {number}")))
+    Era::numbered(number).ok_or_else(|| undecodable_body_error(format!("there is no era {number}")))
 }
 
-fn body_error(what: impl Into<String>) -> UndecodableCommand {
+fn undecodable_body_error(what: impl Into<String>) -> UndecodableCommand {
     UndecodableCommand::Body(what.into())
 }
 
-fn evaluated_to_proto(change: &SequencedChange) -> proto::EvaluatedChange {
+fn sequenced_change_to_proto(change: &SequencedChange) -> proto::EvaluatedChange {
     proto::EvaluatedChange {
         stamp: change.stamp.0,
         mutation: Some(mutation_to_proto(&change.mutation)),
     }
 }
 
-fn evaluated_from_proto(change: proto::EvaluatedChange) -> Result<SequencedChange, UndecodableCommand> {
+fn sequenced_change_from_proto(change: proto::EvaluatedChange) -> Result<SequencedChange, UndecodableCommand> {
     let mutation = change
         .mutation
-        .ok_or_else(|| body_error("a change has no rows"))?;
+        .ok_or_else(|| undecodable_body_error("a change has no rows"))?;
     Ok(SequencedChange {
         stamp: Stamp(change.stamp),
         mutation: mutation_from_proto(mutation)?,
@@ -218,7 +218,7 @@ fn guard_from_proto(guard: proto::Guard) -> Result<Guard, UndecodableCommand> {
         key: guard.key,
         expect: match guard
             .expect
-            .ok_or_else(|| body_error("a guard has an unknown kind"))?
+            .ok_or_else(|| undecodable_body_error("a guard has an unknown kind"))?
         {
             Kind::Absent(proto::Absent {}) => ExpectedRowState::Absent,
             Kind::Stamp(stamp) => ExpectedRowState::Stamp(Stamp(stamp)),
@@ -269,7 +269,7 @@ fn write_from_proto(write: proto::Write) -> Result<Write, UndecodableCommand> {
     let key = write.key;
     match write
         .action
-        .ok_or_else(|| body_error("a write has an unknown kind"))?
+        .ok_or_else(|| undecodable_body_error("a write has an unknown kind"))?
     {
         Action::Replace(proto::Replace { stamp, body }) => {
             let stamp = Stamp(stamp);

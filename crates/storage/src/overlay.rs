@@ -130,7 +130,7 @@ impl Tables for WriteOnlyOverlay {
 }
 
 impl FamilyWrites {
-    fn range_covers(&self, key: &[u8]) -> bool {
+    fn is_in_deleted_range(&self, key: &[u8]) -> bool {
         let below = self
             .ranges
             .range::<[u8], _>((Bound::Unbounded, Bound::Included(key)))
@@ -167,7 +167,7 @@ impl Tables for StagedWrites<'_> {
             if let Some(staged) = stage.rows.get(key) {
                 return Ok(staged.clone());
             }
-            if stage.range_covers(key) {
+            if stage.is_in_deleted_range(key) {
                 return Ok(None);
             }
             if let Some(fetched) = stage.fetched.get(key) {

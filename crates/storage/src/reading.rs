@@ -46,11 +46,11 @@ pub struct Reading<T> {
     /// Whether the computation has needed a disk read.
     is_cold: bool,
     /// The rows that the computation has read, sorted by family and key.
-    rows: Vec<RowRead>,
+    rows: Vec<RecordedRead>,
     result: Option<T>,
 }
 
-struct RowRead {
+struct RecordedRead {
     family: Family,
     key: Bytes,
     value: Option<Bytes>,
@@ -61,7 +61,7 @@ struct RowRead {
     was_uncached: bool,
 }
 
-impl RowRead {
+impl RecordedRead {
     /// Stores `value`, the row's value in `view`. Returns whether it equals the previously stored
     /// value.
     fn update_value(&mut self, view: &dyn View, value: Option<Bytes>, needs_version: bool) -> bool {
@@ -248,7 +248,7 @@ struct MemoryOnlyView {
     likely: RowExpectation,
     is_read: bool,
     expects_files: bool,
-    rows: Mutex<Vec<RowRead>>,
+    rows: Mutex<Vec<RecordedRead>>,
 }
 
 impl View for MemoryOnlyView {
@@ -263,7 +263,7 @@ impl View for MemoryOnlyView {
         {
             return Ok(None);
         }
-        let mut read = RowRead {
+        let mut read = RecordedRead {
             family,
             key: Bytes::copy_from_slice(key),
             value: None,

@@ -13,8 +13,8 @@ use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use zeroize::Zeroizing;
 
-use super::SourceError;
-use super::text::INPUT_BYTES_MAX;
+use super::KeySourceError;
+use super::text::KEY_SOURCE_BYTES_MAX;
 
 pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum length of another program's error text when an error message quotes it.
@@ -24,7 +24,7 @@ const QUOTED_ERROR_CHARS_MAX: usize = 300;
 pub(super) async fn run_key_command(
     words: &[String],
     timeout: Duration,
-) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+) -> Result<Zeroizing<Vec<u8>>, KeySourceError> {
     let child = Command::new(&words[0])
         .args(&words[1..])
         .stdin(Stdio::null())
@@ -32,14 +32,14 @@ pub(super) async fn run_key_command(
         .stderr(Stdio::piped())
         .spawn();
     let mut child = KillOnDrop(child.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => SourceError::permanent(format!(
+        io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied => KeySourceError::permanent(format!(
             "it cannot be started: {error}; name an executable program, and each argument as a word of its own"
         )),
-        _ => SourceError::transient(format!("it cannot be started: {error}")),
+        _ => KeySourceError::transient(format!("it cannot be started: {error}")),
     })?);
     let output = tokio::time::timeout(timeout, child.wait_for_output()).await;
     output.map_err(|_| {
-        SourceError::transient(format!(
+        KeySourceError::transient(format!(
             "it did not end within {timeout:?} and was killed; check the service that it asks"
         ))
     })?
@@ -48,7 +48,7 @@ pub(super) async fn run_key_command(
 struct KillOnDrop(Child);
 
 impl KillOnDrop {
-    async fn wait_for_output(&mut self) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+    async fn wait_for_output(&mut self) -> Result<Zeroizing<Vec<u8>>, KeySourceError> {
         let (output, errors) =
             tokio::try_join!(read_pipe(self.0.stdout.take()), read_pipe(self.0.stderr.take()))?;
         // The command has closed its pipes, so it will exit soon.
@@ -66,7 +66,7 @@ impl KillOnDrop {
         let said = last.map_or(String::new(), |line| {
             format!(" and said \"{}\"", redact_output(line))
         });
-        Err(SourceError::transient(format!(
+        Err(KeySourceError::transient(format!(
             "it failed ({status}){said}; run it by hand as this user to see more"
         )))
     }
@@ -81,22 +81,22 @@ impl Drop for KillOnDrop {
     }
 }
 
-async fn read_pipe(pipe: Option<impl Into<OwnedFd>>) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+async fn read_pipe(pipe: Option<impl Into<OwnedFd>>) -> Result<Zeroizing<Vec<u8>>, KeySourceError> {
     let pipe = pipe.expect("the command was started with pipes");
     let pipe = Receiver::from_owned_fd(pipe.into()).map_err(pipe_error)?;
     let mut content = Zeroizing::new(Vec::with_capacity(8192));
-    let mut limited = pipe.take(INPUT_BYTES_MAX as u64 + 1);
+    let mut limited = pipe.take(KEY_SOURCE_BYTES_MAX as u64 + 1);
     limited.read_to_end(&mut content).await.map_err(pipe_error)?;
-    if content.len() > INPUT_BYTES_MAX {
-        return Err(SourceError::permanent(
+    if content.len() > KEY_SOURCE_BYTES_MAX {
+        return Err(KeySourceError::permanent(
             "it printed more than 1 MiB and was killed; it must print only keys",
         ));
     }
     Ok(content)
 }
 
-fn pipe_error(error: io::Error) -> SourceError {
-    SourceError::transient(format!("its output cannot be read: {error}"))
+fn pipe_error(error: io::Error) -> KeySourceError {
+    KeySourceError::transient(format!("its output cannot be read: {error}"))
 }
 
 /// Shortens another program's error text to one line, and hides words that could be keys or tokens.

@@ -2,26 +2,26 @@
 
 /// What is wrong with one source of the root key, and how to fix it.
 #[derive(Debug, Clone)]
-pub(crate) struct SourceError {
+pub(crate) struct KeySourceError {
     pub(crate) why: String,
     pub(crate) may_pass: bool,
 }
 
-impl SourceError {
+impl KeySourceError {
     /// A permanent failure, which an operator must fix.
     pub(crate) fn permanent(why: impl Into<String>) -> Self {
         let why = why.into();
-        SourceError { why, may_pass: false }
+        KeySourceError { why, may_pass: false }
     }
 
     /// A transient failure, which may end by itself.
     pub(crate) fn transient(why: impl Into<String>) -> Self {
         let why = why.into();
-        SourceError { why, may_pass: true }
+        KeySourceError { why, may_pass: true }
     }
 
     pub(crate) fn corrupt_wrapped_key() -> Self {
-        SourceError::permanent("the bytes of the wrapped key were changed; use another copy of the data")
+        KeySourceError::permanent("the bytes of the wrapped key were changed; use another copy of the data")
     }
 }
 
@@ -35,7 +35,7 @@ pub struct RootKeyError {
 
 impl RootKeyError {
     /// `causes` has the name of each source that was tried, and why it failed.
-    pub(crate) fn new(what: &str, causes: impl IntoIterator<Item = (String, SourceError)>) -> Self {
+    pub(crate) fn new(what: &str, causes: impl IntoIterator<Item = (String, KeySourceError)>) -> Self {
         let (mut message, mut may_pass) = (what.to_owned(), false);
         for (number, (source, cause)) in causes.into_iter().enumerate() {
             let joint = if number == 0 {

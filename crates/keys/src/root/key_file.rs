@@ -10,7 +10,7 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use crate::root::{SourceError, text, versions};
+use crate::root::{KeySourceError, text, versions};
 use crate::{DataKey, RootKeyError};
 
 const FILE_HEADER: &str = "# The root key of a Holdfast cluster: a version and a key on each line.\n\
@@ -22,10 +22,10 @@ const FILE_HEADER: &str = "# The root key of a Holdfast cluster: a version and a
 /// If the file exists, or cannot be written.
 pub fn create(path: &Path) -> Result<String, RootKeyError> {
     let created = write_key_file(path, FILE_HEADER, 1, None).map_err(|error| match error.kind() {
-        io::ErrorKind::AlreadyExists => SourceError::permanent(
+        io::ErrorKind::AlreadyExists => KeySourceError::permanent(
             "it exists, and a root key is never overwritten; add a version, or name another file",
         ),
-        io::ErrorKind::NotFound => SourceError::permanent("its directory does not exist; create that first"),
+        io::ErrorKind::NotFound => KeySourceError::permanent("its directory does not exist; create that first"),
         _ => write_error(error),
     });
     created.map_err(|cause| key_file_error("cannot create a root key", path, cause))
@@ -47,11 +47,11 @@ pub fn add_version(path: &Path) -> Result<String, RootKeyError> {
         let directory = File::open(directory_of(&path)).map_err(write_error)?;
         directory.lock().map_err(write_error)?;
         let content = text::read_secret_file(&path)?;
-        let version = text::parse(&content)?.newest()?.0.checked_add(1);
+        let version = text::parse_key_file(&content)?.newest()?.0.checked_add(1);
         let version =
-            version.ok_or_else(|| SourceError::permanent("its newest version is the highest possible"))?;
+            version.ok_or_else(|| KeySourceError::permanent("its newest version is the highest possible"))?;
         let replaced = path.metadata().map_err(write_error)?;
-        write_key_file(&path, &text::decode(&content), version, Some(&replaced)).map_err(write_error)
+        write_key_file(&path, &text::decode_text(&content), version, Some(&replaced)).map_err(write_error)
     };
     add().map_err(|cause| key_file_error("cannot add a version to the root key", path, cause))
 }
@@ -88,11 +88,11 @@ fn directory_of(path: &Path) -> &Path {
     parent.unwrap_or(Path::new("."))
 }
 
-fn write_error(error: io::Error) -> SourceError {
-    SourceError::permanent(format!("it cannot be written: {error}"))
+fn write_error(error: io::Error) -> KeySourceError {
+    KeySourceError::permanent(format!("it cannot be written: {error}"))
 }
 
-fn key_file_error(what: &str, path: &Path, cause: SourceError) -> RootKeyError {
+fn key_file_error(what: &str, path: &Path, cause: KeySourceError) -> RootKeyError {
     RootKeyError::new(what, [(format!("file {}", path.display()), cause)])
 }
 
@@ -142,7 +142,7 @@ mod tests {
                 scope.spawn(|| add_version(&link).unwrap());
             }
         });
-        let keys = text::parse(&fs::read(&path).unwrap()).unwrap().0;
+        let keys = text::parse_key_file(&fs::read(&path).unwrap()).unwrap().0;
         assert!(keys.keys().eq(&[1, 2, 3, 4, 5]));
         assert_eq!(keys[&1], DataKey::from([0xab; 32]));
         assert_eq!((mode(&path), link.is_symlink()), (0o640, true));

@@ -28,10 +28,10 @@ pub(crate) mod versions;
 use std::time::Duration;
 
 pub use error::RootKeyError;
-pub(crate) use error::SourceError;
+pub(crate) use error::KeySourceError;
 pub use source::RootKeySource;
 pub use token::Token;
-use versions::Versions;
+use versions::RootKeyVersions;
 
 use crate::{DataKey, WrappedDataKey};
 
@@ -69,7 +69,7 @@ impl RootKeys {
             }
             let renewed = match OpenedKeySource::from_source(source).await {
                 #[cfg(not(madsim))]
-                Ok(OpenedKeySource::Transit(transit)) => transit.renew(source.shown()).await,
+                Ok(OpenedKeySource::Transit(transit)) => transit.renew_token(source.shown()).await,
                 Ok(OpenedKeySource::Versions(_)) => continue,
                 Err(cause) => Err(cause),
             };
@@ -101,8 +101,8 @@ impl RootKeys {
     /// # Errors
     /// If neither source unwraps one of the keys. The error has the cause for each source.
     pub async fn unwrap(&self, wrapped: &[WrappedDataKey]) -> Result<Vec<DataKey>, RootKeyError> {
-        let mut attempts = vec![LazySource::new(&self.current)];
-        attempts.extend(self.previous.as_ref().map(LazySource::new));
+        let mut attempts = vec![LazyKeySource::new(&self.current)];
+        attempts.extend(self.previous.as_ref().map(LazyKeySource::new));
         let mut keys = Vec::with_capacity(wrapped.len());
         'keys: for one in wrapped {
             let mut causes = Vec::new();
@@ -123,19 +123,19 @@ impl RootKeys {
 }
 
 /// A root key source during one call of [`RootKeys::unwrap`]. It is opened at most once.
-struct LazySource<'s> {
+struct LazyKeySource<'s> {
     source: &'s RootKeySource,
-    opened: Option<Result<OpenedKeySource, SourceError>>,
+    opened: Option<Result<OpenedKeySource, KeySourceError>>,
 }
 
-impl<'s> LazySource<'s> {
+impl<'s> LazyKeySource<'s> {
     fn new(source: &'s RootKeySource) -> Self {
-        LazySource { source, opened: None }
+        LazyKeySource { source, opened: None }
     }
 
-    async fn unwrap(&mut self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
+    async fn unwrap(&mut self, wrapped: &[u8]) -> Result<DataKey, KeySourceError> {
         let other_kind = |kind| {
-            SourceError::permanent(format!(
+            KeySourceError::permanent(format!(
                 "the key was wrapped by {kind}; name that source, as the root key or as the previous one"
             ))
         };
@@ -145,13 +145,13 @@ impl<'s> LazySource<'s> {
                 return Err(other_kind("a root key from a file or a command"));
             }
             (Some(&WRAPPED_BY_TRANSIT), false) => return Err(other_kind("a transit server")),
-            _ => return Err(SourceError::corrupt_wrapped_key()),
+            _ => return Err(KeySourceError::corrupt_wrapped_key()),
         }
         let opened = match self.opened.take() {
             Some(opened) => opened,
             None => OpenedKeySource::from_source(self.source).await,
         };
-        let opened = self.opened.insert(opened).as_ref().map_err(SourceError::clone)?;
+        let opened = self.opened.insert(opened).as_ref().map_err(KeySourceError::clone)?;
         let key = opened.unwrap(wrapped).await;
         // Remember a transient failure. Otherwise each further key would wait for a server that is
         // down.
@@ -166,7 +166,7 @@ impl<'s> LazySource<'s> {
 
 /// Validates the settings of a transit server. Returns the invalid field, and why.
 #[cfg(not(madsim))]
-fn validate_transit(source: &RootKeySource) -> Option<(&'static str, String)> {
+fn validate_transit_settings(source: &RootKeySource) -> Option<(&'static str, String)> {
     match transit::TransitUrl::parse(source.transit_url.as_deref()?) {
         Err(why) => Some(("transit_url", why.to_owned())),
         Ok(address) if !address.is_loopback && source.transit_token_file.is_none() => {
@@ -179,42 +179,42 @@ fn validate_transit(source: &RootKeySource) -> Option<(&'static str, String)> {
 
 /// A simulation has no transit servers.
 #[cfg(madsim)]
-fn validate_transit(_source: &RootKeySource) -> Option<(&'static str, String)> {
+fn validate_transit_settings(_source: &RootKeySource) -> Option<(&'static str, String)> {
     None
 }
 
 enum OpenedKeySource {
-    Versions(Versions),
+    Versions(RootKeyVersions),
     #[cfg(not(madsim))]
-    Transit(Box<transit::Transit>),
+    Transit(Box<transit::TransitClient>),
 }
 
 impl OpenedKeySource {
-    async fn from_source(source: &RootKeySource) -> Result<Self, SourceError> {
+    async fn from_source(source: &RootKeySource) -> Result<Self, KeySourceError> {
         if let Some((field, why)) = source.problems().first() {
-            return Err(SourceError::permanent(format!("{field}: {why}")));
+            return Err(KeySourceError::permanent(format!("{field}: {why}")));
         }
         #[cfg(madsim)]
         return simulated::read_versions(source).map(OpenedKeySource::Versions);
         #[cfg(not(madsim))]
         match &source.command {
-            Some(words) => text::parse(&command::run_key_command(words, command::COMMAND_TIMEOUT).await?)
+            Some(words) => text::parse_key_file(&command::run_key_command(words, command::COMMAND_TIMEOUT).await?)
                 .map(OpenedKeySource::Versions),
             None => {
                 let source = source.clone();
                 let opening = tokio::task::spawn_blocking(move || match &source.file {
-                    Some(file) => text::parse(&text::read_secret_file(file)?).map(OpenedKeySource::Versions),
-                    None => transit::Transit::new(&source)
+                    Some(file) => text::parse_key_file(&text::read_secret_file(file)?).map(OpenedKeySource::Versions),
+                    None => transit::TransitClient::new(&source)
                         .map(Box::new)
                         .map(OpenedKeySource::Transit),
                 });
-                let ended = |_| SourceError::transient("the reading was interrupted");
+                let ended = |_| KeySourceError::transient("the reading was interrupted");
                 opening.await.map_err(ended)?
             }
         }
     }
 
-    async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
+    async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, KeySourceError> {
         match self {
             OpenedKeySource::Versions(versions) => versions.wrap(key),
             #[cfg(not(madsim))]
@@ -222,7 +222,7 @@ impl OpenedKeySource {
         }
     }
 
-    async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
+    async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, KeySourceError> {
         match self {
             OpenedKeySource::Versions(versions) => versions.unwrap(wrapped),
             #[cfg(not(madsim))]

@@ -7,18 +7,18 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::root::SourceError;
-use crate::root::versions::Versions;
+use crate::root::KeySourceError;
+use crate::root::versions::RootKeyVersions;
 use crate::{DataKey, RootKeySource};
 
 #[derive(Default)]
-struct Source {
+struct SimulatedKeySource {
     versions: Vec<u32>,
     is_down: bool,
 }
 
 thread_local! {
-    static SOURCES: RefCell<BTreeMap<String, Source>> = const { RefCell::new(BTreeMap::new()) };
+    static SOURCES: RefCell<BTreeMap<String, SimulatedKeySource>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// Replaces the key versions of the simulated root key source `name`.
@@ -31,7 +31,7 @@ pub fn set_outage(name: &str, is_down: bool) {
     SOURCES.with_borrow_mut(|all| all.entry(name.to_owned()).or_default().is_down = is_down);
 }
 
-pub(crate) fn read_versions(source: &RootKeySource) -> Result<Versions, SourceError> {
+pub(crate) fn read_versions(source: &RootKeySource) -> Result<RootKeyVersions, KeySourceError> {
     let name = source.file.as_ref().and_then(|file| file.to_str());
     let key = |version: &u32| {
         (
@@ -40,8 +40,8 @@ pub(crate) fn read_versions(source: &RootKeySource) -> Result<Versions, SourceEr
         )
     };
     SOURCES.with_borrow(|all| match name.and_then(|name| all.get(name)) {
-        None => Err(SourceError::permanent("it does not exist in this simulation")),
-        Some(source) if source.is_down => Err(SourceError::transient("it is down")),
-        Some(source) => Ok(Versions(source.versions.iter().map(key).collect())),
+        None => Err(KeySourceError::permanent("it does not exist in this simulation")),
+        Some(source) if source.is_down => Err(KeySourceError::transient("it is down")),
+        Some(source) => Ok(RootKeyVersions(source.versions.iter().map(key).collect())),
     })
 }

@@ -67,7 +67,7 @@ impl RootKeySource {
                 _ => {}
             }
         }
-        problems.extend(super::validate_transit(self));
+        problems.extend(super::validate_transit_settings(self));
         problems
     }
 

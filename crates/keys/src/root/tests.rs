@@ -229,7 +229,7 @@ async fn a_transit_server_wraps_and_its_refusals_are_explained() {
         (200, "<html>".into(), "not that of a transit engine", false),
         (
             200,
-            " ".repeat(text::INPUT_BYTES_MAX + 1),
+            " ".repeat(text::KEY_SOURCE_BYTES_MAX + 1),
             "not that of a transit engine",
             false,
         ),

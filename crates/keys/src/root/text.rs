@@ -10,48 +10,48 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-use super::SourceError;
-use super::versions::Versions;
+use super::KeySourceError;
+use super::versions::RootKeyVersions;
 use crate::DataKey;
 
 /// The size limit for a key file, a command's output and a server's response. It has room for
 /// 10,000 key versions.
-pub(crate) const INPUT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const KEY_SOURCE_BYTES_MAX: usize = 1 << 20;
 
 /// Reads a file that contains a secret. This blocks.
-pub(crate) fn read_secret_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, SourceError> {
+pub(crate) fn read_secret_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, KeySourceError> {
     let failed = |error: std::io::Error| match error.kind() {
         ErrorKind::NotFound => {
-            SourceError::permanent("it does not exist; correct the path, or put a copy there")
+            KeySourceError::permanent("it does not exist; correct the path, or put a copy there")
         }
         ErrorKind::PermissionDenied => {
-            SourceError::permanent("this user may not read it; change its owner or mode")
+            KeySourceError::permanent("this user may not read it; change its owner or mode")
         }
-        _ => SourceError::transient(format!("it cannot be read: {error}")),
+        _ => KeySourceError::transient(format!("it cannot be read: {error}")),
     };
     // Check the file type first, because opening a pipe could block forever.
     let metadata = std::fs::metadata(path).map_err(failed)?;
     if !metadata.is_file() {
-        return Err(SourceError::permanent(
+        return Err(KeySourceError::permanent(
             "it is not a regular file; correct the path",
         ));
     }
-    if metadata.len() > INPUT_BYTES_MAX as u64 {
-        return Err(SourceError::permanent(
+    if metadata.len() > KEY_SOURCE_BYTES_MAX as u64 {
+        return Err(KeySourceError::permanent(
             "it is larger than 1 MiB; correct the path",
         ));
     }
     // Allocate the whole buffer at once: reallocating it would leave copies of the secret behind.
     let mut content = Zeroizing::new(Vec::with_capacity(metadata.len() as usize + 1));
     let file = std::fs::File::open(path).map_err(failed)?;
-    file.take(INPUT_BYTES_MAX as u64)
+    file.take(KEY_SOURCE_BYTES_MAX as u64)
         .read_to_end(&mut content)
         .map_err(failed)?;
     Ok(content)
 }
 
 /// Decodes UTF-8 or UTF-16, removes byte order marks, and converts line ends to `\n`.
-pub(crate) fn decode(bytes: &[u8]) -> Zeroizing<String> {
+pub(crate) fn decode_text(bytes: &[u8]) -> Zeroizing<String> {
     let utf16 = |unit: fn([u8; 2]) -> u16| -> String {
         let units = bytes.as_chunks().0.iter().map(|pair| unit(*pair));
         char::decode_utf16(units)
@@ -76,10 +76,10 @@ pub(crate) fn decode(bytes: &[u8]) -> Zeroizing<String> {
 }
 
 /// Parses the text of a key file, which must have at least one version.
-pub(crate) fn parse(bytes: &[u8]) -> Result<Versions, SourceError> {
+pub(crate) fn parse_key_file(bytes: &[u8]) -> Result<RootKeyVersions, KeySourceError> {
     let mut keys = BTreeMap::new();
-    for (number, line) in (1..).zip(decode(bytes).lines()) {
-        let wrong = |why: &str| SourceError::permanent(format!("line {number} {why}"));
+    for (number, line) in (1..).zip(decode_text(bytes).lines()) {
+        let wrong = |why: &str| KeySourceError::permanent(format!("line {number} {why}"));
         let content = line.split('#').next().unwrap_or_default();
         let (version, digits) = match content.split_whitespace().collect::<Vec<_>>()[..] {
             [] => continue,
@@ -112,7 +112,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<Versions, SourceError> {
             )));
         }
     }
-    let versions = Versions(keys);
+    let versions = RootKeyVersions(keys);
     versions.newest()?;
     Ok(versions)
 }
@@ -140,7 +140,7 @@ mod tests {
         ];
         let expected = BTreeMap::from([(1, DataKey::from([0xab; 32])), (2, DataKey::from([0xcd; 32]))]);
         for (number, file) in files.iter().enumerate() {
-            assert_eq!(parse(file).unwrap().0, expected, "{number}");
+            assert_eq!(parse_key_file(file).unwrap().0, expected, "{number}");
         }
     }
 
@@ -163,7 +163,7 @@ mod tests {
             ),
         ];
         for (file, cause) in files {
-            let why = parse(file.as_bytes()).err().unwrap().why;
+            let why = parse_key_file(file.as_bytes()).err().unwrap().why;
             assert!(why.contains(cause) && !why.contains("abab"), "{why}");
         }
     }

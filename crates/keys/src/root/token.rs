@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// The longest time before a token's expiry at which a warning is given, in seconds.
-const EXPIRY_WARNING_S_MAX: u64 = 7 * 86_400;
+const EXPIRY_WARNING_LEAD_S_MAX: u64 = 7 * 86_400;
 
 /// The state of a Vault token, just after the attempt to renew it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,7 +26,7 @@ impl Token {
     /// A warning if the token is in the last tenth of its lifetime. If a Vault agent writes the
     /// token file, the agent replaces the token before this warning is due.
     pub fn warning(&self) -> Option<String> {
-        if self.lifetime_s == 0 || self.left_s > (self.lifetime_s / 10).min(EXPIRY_WARNING_S_MAX) {
+        if self.lifetime_s == 0 || self.left_s > (self.lifetime_s / 10).min(EXPIRY_WARNING_LEAD_S_MAX) {
             return None;
         }
         let why = self

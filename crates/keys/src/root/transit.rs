@@ -17,7 +17,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use super::command::redact_output;
-use super::{RootKeySource, SourceError, Token, WRAPPED_BY_TRANSIT, text};
+use super::{RootKeySource, KeySourceError, Token, WRAPPED_BY_TRANSIT, text};
 use crate::{DataKey, WrappedDataKey};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ impl TransitUrl {
     }
 }
 
-pub(super) struct Transit {
+pub(super) struct TransitClient {
     address: TransitUrl,
     client: Client,
     token: Option<HeaderValue>,
@@ -90,11 +90,11 @@ struct ResponseData {
     creation_ttl: u64,
 }
 
-impl Transit {
+impl TransitClient {
     /// Reads the token file and the CA file. This blocks, but makes no connection.
-    pub(super) fn new(source: &RootKeySource) -> Result<Self, SourceError> {
+    pub(super) fn new(source: &RootKeySource) -> Result<Self, KeySourceError> {
         let address = TransitUrl::parse(source.transit_url.as_deref().unwrap_or_default());
-        let address = address.map_err(SourceError::permanent)?;
+        let address = address.map_err(KeySourceError::permanent)?;
         crate::tls::install_default_provider();
         let mut builder = Client::builder()
             .user_agent(concat!("holdfast/", env!("CARGO_PKG_VERSION")))
@@ -113,21 +113,21 @@ impl Transit {
         }
         let client = builder.build().map_err(|error| {
             let why = root_cause(&error);
-            SourceError::permanent(format!("{why}; set transit_ca_file to the server's CA"))
+            KeySourceError::permanent(format!("{why}; set transit_ca_file to the server's CA"))
         })?;
         let token = source.transit_token_file.as_ref();
         let token = token.map(|file| read_configured_file("transit_token_file", file, token_header));
         let token = token.transpose()?;
-        Ok(Transit {
+        Ok(TransitClient {
             address,
             client,
             token,
         })
     }
 
-    pub(super) async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
+    pub(super) async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, KeySourceError> {
         let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
-        let ciphertext = self.call_engine("encrypt", "plaintext", &plain).await?.ciphertext;
+        let ciphertext = self.call_transit_engine("encrypt", "plaintext", &plain).await?.ciphertext;
         let version = key_version_of(&ciphertext).ok_or_else(unexpected_response_error)?;
         let wrapped = WrappedDataKey {
             root_key: format!("transit key {}, version {version}", self.address.key),
@@ -141,13 +141,13 @@ impl Transit {
         Ok(wrapped)
     }
 
-    pub(super) async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
+    pub(super) async fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, KeySourceError> {
         let ciphertext = str::from_utf8(&wrapped[1..]).ok();
         let ciphertext = ciphertext.filter(|text| key_version_of(text).is_some());
-        let data = self.call_engine(
+        let data = self.call_transit_engine(
             "decrypt",
             "ciphertext",
-            ciphertext.ok_or_else(SourceError::corrupt_wrapped_key)?,
+            ciphertext.ok_or_else(KeySourceError::corrupt_wrapped_key)?,
         );
         let plain = Zeroizing::new(data.await?.plaintext);
         let plain = Zeroizing::new(BASE64_STANDARD.decode(&*plain).unwrap_or_default());
@@ -155,12 +155,12 @@ impl Transit {
         bytes.map(DataKey::from).map_err(|_| unexpected_response_error())
     }
 
-    async fn call_engine(
+    async fn call_transit_engine(
         &self,
         operation: &str,
         field: &str,
         value: &str,
-    ) -> Result<ResponseData, SourceError> {
+    ) -> Result<ResponseData, KeySourceError> {
         let url = format!("{}/{operation}/{}", self.address.engine, self.address.key);
         let request = self
             .client
@@ -175,7 +175,7 @@ impl Transit {
     }
 
     /// Renews the token if the server allows that. `source` names the server in messages.
-    pub(super) async fn renew(&self, source: String) -> Result<Token, SourceError> {
+    pub(super) async fn renew_token(&self, source: String) -> Result<Token, KeySourceError> {
         let url = |call: &str| format!("{}/{call}", self.address.tokens);
         let refused = |call: &str, status: StatusCode, answer: &VaultResponse| {
             let said = redact_output(&answer.errors.join("; "));
@@ -188,7 +188,7 @@ impl Transit {
         let refusal = (!status.is_success()).then(|| refused("renew-self", status, &answer));
         let (status, answer) = self.send(self.client.get(url("lookup-self"))).await?;
         if !status.is_success() {
-            return Err(SourceError::transient(refused("lookup-self", status, &answer)));
+            return Err(KeySourceError::transient(refused("lookup-self", status, &answer)));
         }
         let data = answer.data.ok_or_else(unexpected_response_error)?;
         Ok(Token {
@@ -199,7 +199,7 @@ impl Transit {
         })
     }
 
-    async fn send(&self, mut request: RequestBuilder) -> Result<(StatusCode, VaultResponse), SourceError> {
+    async fn send(&self, mut request: RequestBuilder) -> Result<(StatusCode, VaultResponse), KeySourceError> {
         request = request.header(CONTENT_TYPE, "application/json");
         // A Vault agent can be set to refuse requests without this header.
         request = request.header("X-Vault-Request", "true");
@@ -209,7 +209,7 @@ impl Transit {
         let mut response = request.send().await.map_err(connection_error)?;
         let mut body = Zeroizing::new(Vec::with_capacity(4096));
         while let Some(chunk) = response.chunk().await.map_err(connection_error)? {
-            if body.len() + chunk.len() > text::INPUT_BYTES_MAX {
+            if body.len() + chunk.len() > text::KEY_SOURCE_BYTES_MAX {
                 return Err(unexpected_response_error());
             }
             body.extend_from_slice(&chunk);
@@ -224,28 +224,28 @@ impl Transit {
 fn read_configured_file<T>(
     field: &str,
     file: &Path,
-    parse: fn(&[u8]) -> Result<T, SourceError>,
-) -> Result<T, SourceError> {
+    parse: fn(&[u8]) -> Result<T, KeySourceError>,
+) -> Result<T, KeySourceError> {
     let parsed = text::read_secret_file(file).and_then(|content| parse(&content));
-    parsed.map_err(|cause| SourceError {
+    parsed.map_err(|cause| KeySourceError {
         why: format!("{field} {}: {}", file.display(), cause.why),
         ..cause
     })
 }
 
-fn parse_ca_certificates(content: &[u8]) -> Result<Vec<Certificate>, SourceError> {
-    let authorities = Certificate::from_pem_bundle(text::decode(content).as_bytes()).ok();
+fn parse_ca_certificates(content: &[u8]) -> Result<Vec<Certificate>, KeySourceError> {
+    let authorities = Certificate::from_pem_bundle(text::decode_text(content).as_bytes()).ok();
     let authorities = authorities.filter(|all| !all.is_empty());
-    authorities.ok_or_else(|| SourceError::permanent("it has no certificates in PEM format"))
+    authorities.ok_or_else(|| KeySourceError::permanent("it has no certificates in PEM format"))
 }
 
-fn token_header(content: &[u8]) -> Result<HeaderValue, SourceError> {
-    let text = text::decode(content);
+fn token_header(content: &[u8]) -> Result<HeaderValue, KeySourceError> {
+    let text = text::decode_text(content);
     let token = text.trim();
     let is_token = !token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic());
     let header = HeaderValue::from_str(token).ok().filter(|_| is_token);
     let mut header =
-        header.ok_or_else(|| SourceError::permanent("it must contain one token and nothing else"))?;
+        header.ok_or_else(|| KeySourceError::permanent("it must contain one token and nothing else"))?;
     header.set_sensitive(true);
     Ok(header)
 }
@@ -254,8 +254,8 @@ fn key_version_of(ciphertext: &str) -> Option<u32> {
     ciphertext.split(':').nth(1)?.strip_prefix('v')?.parse().ok()
 }
 
-fn unexpected_response_error() -> SourceError {
-    SourceError::permanent("its answer is not that of a transit engine; correct transit_url")
+fn unexpected_response_error() -> KeySourceError {
+    KeySourceError::permanent("its answer is not that of a transit engine; correct transit_url")
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {
@@ -263,24 +263,24 @@ fn root_cause(error: &(dyn Error + 'static)) -> String {
     causes.last().unwrap_or(error).to_string()
 }
 
-fn connection_error(error: reqwest::Error) -> SourceError {
+fn connection_error(error: reqwest::Error) -> KeySourceError {
     let why = root_cause(&error);
     if why.contains("invalid peer certificate") {
-        SourceError::permanent(format!(
+        KeySourceError::permanent(format!(
             "{why}; check the host's name, and set transit_ca_file to its CA"
         ))
     } else if error.is_timeout() {
-        SourceError::transient(format!(
+        KeySourceError::transient(format!(
             "it did not answer within {REQUEST_TIMEOUT:?}; check the server and the network"
         ))
     } else {
-        SourceError::transient(format!(
+        KeySourceError::transient(format!(
             "it is down or cannot be reached: {why}; check the server and the network"
         ))
     }
 }
 
-fn status_error(operation: &str, status: StatusCode, said: &str) -> SourceError {
+fn status_error(operation: &str, status: StatusCode, said: &str) -> KeySourceError {
     let (may_pass, advice) = match status.as_u16() {
         300..=399 => (
             false,
@@ -311,5 +311,5 @@ fn status_error(operation: &str, status: StatusCode, said: &str) -> SourceError 
         "it answered {operation} with status {}{said}: {advice}",
         status.as_u16()
     );
-    SourceError { why, may_pass }
+    KeySourceError { why, may_pass }
 }

@@ -8,24 +8,24 @@ use std::collections::BTreeMap;
 
 use zeroize::Zeroizing;
 
-use super::{SourceError, WRAPPED_BY_LOCAL_KEY};
+use super::{KeySourceError, WRAPPED_BY_LOCAL_KEY};
 use crate::data_key::{DataKey, PlaintextKind, WrappedDataKey};
 
 const FINGERPRINT_CONTEXT: &str = "holdfast 2026 root key fingerprint v1";
-const HEADER_BYTES: usize = 9;
+const WRAPPED_KEY_HEADER_BYTES: usize = 9;
 
 /// Root keys by version.
-pub(crate) struct Versions(pub(crate) BTreeMap<u32, DataKey>);
+pub(crate) struct RootKeyVersions(pub(crate) BTreeMap<u32, DataKey>);
 
-impl Versions {
-    pub(crate) fn newest(&self) -> Result<(u32, &DataKey), SourceError> {
+impl RootKeyVersions {
+    pub(crate) fn newest(&self) -> Result<(u32, &DataKey), KeySourceError> {
         let newest = self.0.last_key_value().map(|(version, key)| (*version, key));
         newest.ok_or_else(|| {
-            SourceError::permanent("it has no key; a key is a version and 64 hexadecimal digits")
+            KeySourceError::permanent("it has no key; a key is a version and 64 hexadecimal digits")
         })
     }
 
-    pub(super) fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, SourceError> {
+    pub(super) fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, KeySourceError> {
         let (version, root) = self.newest()?;
         let header = [
             &[WRAPPED_BY_LOCAL_KEY][..],
@@ -39,10 +39,10 @@ impl Versions {
         Ok(WrappedDataKey { root_key, bytes })
     }
 
-    pub(super) fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, SourceError> {
+    pub(super) fn unwrap(&self, wrapped: &[u8]) -> Result<DataKey, KeySourceError> {
         let (header, sealed) = wrapped
-            .split_first_chunk::<HEADER_BYTES>()
-            .ok_or_else(SourceError::corrupt_wrapped_key)?;
+            .split_first_chunk::<WRAPPED_KEY_HEADER_BYTES>()
+            .ok_or_else(KeySourceError::corrupt_wrapped_key)?;
         let number = |at: usize| u32::from_be_bytes(std::array::from_fn(|byte| header[at + byte]));
         let (version, needed) = (number(1), number(5));
         // Select the root key by fingerprint, so that a key whose version was renumbered still
@@ -60,11 +60,11 @@ impl Versions {
         let bytes = <[u8; 32]>::try_from(plain.as_slice());
         bytes
             .map(DataKey::from)
-            .map_err(|_| SourceError::corrupt_wrapped_key())
+            .map_err(|_| KeySourceError::corrupt_wrapped_key())
     }
 
-    fn missing_version_error(&self, version: u32) -> SourceError {
-        SourceError::permanent(match (self.0.get(&version), self.newest()) {
+    fn missing_version_error(&self, version: u32) -> KeySourceError {
+        KeySourceError::permanent(match (self.0.get(&version), self.newest()) {
             (_, Err(cause)) => return cause,
             (Some(other), _) => format!(
                 "it has another key as {}; give it the root key that this cluster has used",

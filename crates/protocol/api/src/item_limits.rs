@@ -65,10 +65,10 @@ impl<D: Decoder<Item: Name + Default, Error = Status>> Decoder for Limited<D> {
 
 /// Refuses an encoded request with too many items.
 pub(crate) fn check_request<M: Name>(bytes: &[u8]) -> Result<(), Status> {
-    check_counts::<M>(bytes).map_err(|why| Status::invalid_argument(why.to_string()))
+    check_item_counts::<M>(bytes).map_err(|why| Status::invalid_argument(why.to_string()))
 }
 
-fn check_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
+fn check_item_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
     if bytes.len() <= TOP_LEVEL_ITEMS_MAX * ITEM_BYTES_MIN {
         return Ok(());
     }
@@ -189,7 +189,7 @@ mod tests {
 
     /// The message that a caller gets, if the request is refused.
     fn refusal_text<M: Name>(bytes: &[u8]) -> Option<String> {
-        let why = check_counts::<M>(bytes).err()?;
+        let why = check_item_counts::<M>(bytes).err()?;
         Some(Problem::from_transport(&Status::invalid_argument(why.to_string())).message)
     }
 

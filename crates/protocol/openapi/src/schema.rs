@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 const BEHAVIOR_OPTION: &str = "google.api.field_behavior";
 
 /// Values of `google.api.FieldBehavior`.
-pub(crate) const REQUIRED: i32 = 2;
-pub(crate) const OUTPUT_ONLY: i32 = 3;
+pub(crate) const BEHAVIOR_REQUIRED: i32 = 2;
+pub(crate) const BEHAVIOR_OUTPUT_ONLY: i32 = 3;
 
 /// Collects the schemas of all messages and enums that the document refers to.
 pub(crate) struct Schemas {
@@ -61,10 +61,10 @@ impl Schemas {
         let mut required = Vec::new();
         for field in message.fields() {
             let mut schema = self.field_schema(&field);
-            if has_behavior(&field, REQUIRED) && self.in_responses.contains(message.full_name()) {
+            if has_behavior(&field, BEHAVIOR_REQUIRED) && self.in_responses.contains(message.full_name()) {
                 let about = schema["description"].as_str().unwrap_or_default();
                 schema["description"] = format!("{about}\n\nRequired in requests.").into();
-            } else if has_behavior(&field, REQUIRED) {
+            } else if has_behavior(&field, BEHAVIOR_REQUIRED) {
                 required.push(field.json_name().to_owned());
             }
             properties.insert(field.json_name().to_owned(), schema);
@@ -102,7 +102,7 @@ impl Schemas {
             kind => self.kind_schema(&kind),
         };
         schema["description"] = unwrapped_comment(&field.parent_file(), field.path()).into();
-        if has_behavior(field, OUTPUT_ONLY) {
+        if has_behavior(field, BEHAVIOR_OUTPUT_ONLY) {
             schema["readOnly"] = true.into();
         }
         schema

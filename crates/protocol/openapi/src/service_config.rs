@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 /// `waitForReady` is enabled only for methods with at most this deadline, in seconds. With that
 /// option, a call to a wrong address fails only at its deadline, so a longer deadline would hide
 /// the mistake for too long.
-const WAIT_FOR_READY_S_MAX: u64 = 30;
+const WAIT_FOR_READY_DEADLINE_S_MAX: u64 = 30;
 
 /// The gRPC service config as JSON. Methods with the same deadline and retries share an entry.
 pub(crate) fn to_json() -> Value {
@@ -23,7 +23,7 @@ pub(crate) fn to_json() -> Value {
     }
     let entries = groups.into_iter().map(|((deadline_s, is_retried), names)| {
         let mut entry = json!({ "name": names, "timeout": format!("{deadline_s}s") });
-        if deadline_s <= WAIT_FOR_READY_S_MAX {
+        if deadline_s <= WAIT_FOR_READY_DEADLINE_S_MAX {
             entry["waitForReady"] = true.into();
         }
         if is_retried {

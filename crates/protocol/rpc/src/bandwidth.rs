@@ -20,30 +20,30 @@ const FRAME_BYTES: usize = 16 << 10;
 const SLEEP_MIN: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
-struct Links {
+struct LinkBandwidths {
     usual_kbit_per_s: Option<NonZeroU64>,
     kbit_per_s: BTreeMap<(Place, Place), NonZeroU64>,
     busy_until: BTreeMap<(Place, Place), Instant>,
 }
 
 thread_local! {
-    static LINKS: RefCell<Links> = RefCell::default();
+    static LINK_BANDWIDTHS: RefCell<LinkBandwidths> = RefCell::default();
 }
 
 /// Sets the default bandwidth, for links without a limit of their own. `None`: no limit.
 pub fn set_default_bandwidth(kbit_per_s: Option<NonZeroU64>) {
-    LINKS.with_borrow_mut(|links| links.usual_kbit_per_s = kbit_per_s);
+    LINK_BANDWIDTHS.with_borrow_mut(|links| links.usual_kbit_per_s = kbit_per_s);
 }
 
 /// Sets the bandwidth from one machine to another. `None`: the default bandwidth.
 pub fn limit(from: Place, to: Place, kbit_per_s: Option<NonZeroU64>) {
-    LINKS.with_borrow_mut(|links| match kbit_per_s {
+    LINK_BANDWIDTHS.with_borrow_mut(|links| match kbit_per_s {
         Some(limit) => links.kbit_per_s.insert((from, to), limit),
         None => links.kbit_per_s.remove(&(from, to)),
     });
 }
 
-impl Links {
+impl LinkBandwidths {
     /// Queues a frame, and returns when it will have been sent. `None`: the link has no limit.
     fn queue_frame(&mut self, link: (Place, Place), bytes: usize) -> Option<Instant> {
         let kbit_per_s = self.kbit_per_s.get(&link).copied().or(self.usual_kbit_per_s)?;
@@ -60,11 +60,11 @@ pub(crate) async fn transmit(from: Place, to: Place, bytes: usize) {
     for sent in (0..bytes).step_by(FRAME_BYTES) {
         // While the link is cut, the sender gets no TCP acknowledgements, and cannot send further
         // frames.
-        while sent > 0 && !network::is_open(from, to) {
+        while sent > 0 && !network::is_link_open(from, to) {
             sleep(network::RETRANSMIT_DELAY).await;
         }
         let frame = FRAME_BYTES.min(bytes - sent);
-        match LINKS.with_borrow_mut(|links| links.queue_frame((from, to), frame)) {
+        match LINK_BANDWIDTHS.with_borrow_mut(|links| links.queue_frame((from, to), frame)) {
             None => return,
             Some(at) if at >= Instant::now() + SLEEP_MIN => sleep_until(at).await,
             Some(_) => {}

@@ -16,7 +16,7 @@ use crate::connection::{ClientHandle, CloseFlag, Side};
 use crate::metadata::MetadataMap;
 use crate::network::{self, MessageKind};
 use crate::pipe::{
-    Call, CallerGuard, Receiver, RequestBody, ResponseFrame, arrival_time, pipe, reencode, unbox,
+    Call, CallerPresenceGuard, Receiver, RequestBody, ResponseFrame, arrival_time, pipe, reencode, unbox,
 };
 use crate::service::Interceptor;
 use crate::transport::{Channel, Error};
@@ -43,7 +43,7 @@ impl<T> Grpc<T, IdentityInterceptor> {
 struct OpenCall {
     answers: Receiver<ResponseFrame>,
     /// Tells the server when the caller has stopped waiting for answers.
-    _waiting: CallerGuard,
+    _waiting: CallerPresenceGuard,
     connection: Arc<ClientHandle>,
 }
 
@@ -123,7 +123,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, messages) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
-            let (asked, pump) = spawn_sender(&connection, path.clone(), messages);
+            let (asked, pump) = spawn_request_sender(&connection, path.clone(), messages);
             let open = open_call(&connection, path, metadata, asked)?;
             let answer = receive_one(open).await;
             drop(pump);
@@ -176,7 +176,7 @@ impl<F: Interceptor> Grpc<Channel, F> {
         let call = async {
             let (metadata, messages) = self.intercept(request)?;
             let connection = self.channel.connection().await?;
-            let (asked, pump) = spawn_sender(&connection, path.clone(), messages);
+            let (asked, pump) = spawn_request_sender(&connection, path.clone(), messages);
             let open = open_call(&connection, path, metadata, asked)?;
             receive_stream(open, pump).await
         };
@@ -196,9 +196,9 @@ fn open_call(
     asked: RequestBody,
 ) -> Result<OpenCall, Status> {
     let (sender, answers) = pipe(&connection.0, Side::Server);
-    network::notify_listener(connection.0.client, connection.0.server, &path, MessageKind::Asks);
+    network::notify_message_listener(connection.0.client, connection.0.server, &path, MessageKind::Asks);
     let caller = Arc::new(CloseFlag::default());
-    let waiting = CallerGuard(Arc::clone(&caller));
+    let waiting = CallerPresenceGuard(Arc::clone(&caller));
     connection.0.call(Call {
         path,
         metadata,
@@ -238,7 +238,7 @@ fn send_duplicate(
 
 /// Spawns a task that sends a stream of requests. Returns the request body, and a guard that ends
 /// the task when it is dropped.
-fn spawn_sender<M: Message + Default + 'static>(
+fn spawn_request_sender<M: Message + Default + 'static>(
     connection: &Arc<ClientHandle>,
     path: PathAndQuery,
     messages: impl Stream<Item = M> + Send + 'static,
@@ -248,7 +248,7 @@ fn spawn_sender<M: Message + Default + 'static>(
     let task = madsim::task::spawn(async move {
         let mut messages = std::pin::pin!(messages);
         while let Some(message) = messages.next().await {
-            network::notify_listener(client, server, &path, MessageKind::AsksMore);
+            network::notify_message_listener(client, server, &path, MessageKind::AsksMore);
             transmit(client, server, message.encoded_len()).await;
             if sender.send(Some(Box::new(reencode(&message)))).await.is_err() {
                 // The server has stopped reading.

@@ -87,7 +87,7 @@ impl ConnectionEndGuard {
         };
         let pings = async {
             match keep_alive {
-                Some(keep_alive) => ping_timeout(here, there, keep_alive).await,
+                Some(keep_alive) => wait_for_ping_timeout(here, there, keep_alive).await,
                 None => std::future::pending().await,
             }
         };
@@ -269,7 +269,7 @@ impl Connection {
 }
 
 /// Waits until the peer has failed to answer pings for too long.
-async fn ping_timeout(here: Place, there: Place, keep_alive: KeepAlive) {
+async fn wait_for_ping_timeout(here: Place, there: Place, keep_alive: KeepAlive) {
     loop {
         sleep(keep_alive.interval).await;
         if !network::answers_ping(here, there) {

@@ -50,7 +50,7 @@ pub enum MessageKind {
 }
 
 /// A callback that receives a copy of each message sent.
-type Listener = Box<dyn FnMut(SentMessage)>;
+type MessageListener = Box<dyn FnMut(SentMessage)>;
 
 /// Extra faults of one link, in addition to [`LinkConditions`].
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -121,7 +121,7 @@ struct Network {
 
 thread_local! {
     static NETWORK: RefCell<Network> = RefCell::new(Network::default());
-    static LISTENER: RefCell<Option<Listener>> = const { RefCell::new(None) };
+    static MESSAGE_LISTENER: RefCell<Option<MessageListener>> = const { RefCell::new(None) };
 }
 
 fn with_network<T>(act: impl FnOnce(&mut Network) -> T) -> T {
@@ -159,12 +159,12 @@ pub fn set_region(place: Place, region: usize, latency: Duration) {
 
 /// Calls `listener` for each message from now on. The listener must not send messages itself.
 pub fn set_listener(listener: impl FnMut(SentMessage) + 'static) {
-    LISTENER.set(Some(Box::new(listener)));
+    MESSAGE_LISTENER.set(Some(Box::new(listener)));
 }
 
 /// Reports a message to the listener.
-pub(crate) fn notify_listener(from: Place, to: Place, path: &PathAndQuery, said: MessageKind) {
-    LISTENER.with_borrow_mut(|listener| {
+pub(crate) fn notify_message_listener(from: Place, to: Place, path: &PathAndQuery, said: MessageKind) {
+    MESSAGE_LISTENER.with_borrow_mut(|listener| {
         if let Some(listener) = listener {
             listener(SentMessage {
                 from,
@@ -212,12 +212,12 @@ pub fn reset(place: Place) {
 }
 
 /// Number of messages sent so far.
-pub fn messages() -> u64 {
+pub fn sent_message_count() -> u64 {
     with_network(|network| network.messages)
 }
 
 impl Network {
-    fn is_open(&self, from: Place, to: Place) -> bool {
+    fn is_link_open(&self, from: Place, to: Place) -> bool {
         !self.cut.contains(&(from, to))
             && !self.powered_off.contains(&from)
             && !self.powered_off.contains(&to)
@@ -225,7 +225,7 @@ impl Network {
 
     /// Latency of a message sent now, or `None` if it does not get through.
     fn sample_latency(&mut self, from: Place, to: Place) -> Option<Duration> {
-        if !self.is_open(from, to) {
+        if !self.is_link_open(from, to) {
             return None;
         }
         self.messages += 1;
@@ -279,21 +279,21 @@ pub(crate) async fn await_delivery(from: Place, to: Place) {
 }
 
 /// Whether data gets from one machine to another now.
-pub(crate) fn is_open(from: Place, to: Place) -> bool {
-    with_network(|network| network.is_open(from, to))
+pub(crate) fn is_link_open(from: Place, to: Place) -> bool {
+    with_network(|network| network.is_link_open(from, to))
 }
 
 /// Whether the process at `to` would answer a ping from `from`.
 pub(crate) fn answers_ping(from: Place, to: Place) -> bool {
     with_network(|network| {
-        network.is_open(from, to) && network.is_open(to, from) && !network.frozen.contains(&to)
+        network.is_link_open(from, to) && network.is_link_open(to, from) && !network.frozen.contains(&to)
     })
 }
 
 /// Whether a connection attempt over a cut link is refused at once. Otherwise such an attempt times
 /// out.
 pub(crate) fn refuses_connection(from: Place, to: Place) -> bool {
-    let (open, silent) = with_network(|network| (network.is_open(from, to), network.conditions.silent));
+    let (open, silent) = with_network(|network| (network.is_link_open(from, to), network.conditions.silent));
     !open && !madsim::rand::thread_rng().gen_bool(silent.clamp(0.0, 1.0))
 }
 

@@ -14,7 +14,7 @@ use crate::{Code, Extensions, Request, Response, Status};
 use crate::{metadata::MetadataMap, network};
 
 /// The flow control window: how many messages a writer may send ahead of the reader.
-const WINDOW_MESSAGES: usize = 32;
+const FLOW_CONTROL_WINDOW_MESSAGES: usize = 32;
 
 /// A call as the server receives it.
 pub(crate) struct Call {
@@ -45,9 +45,9 @@ pub(crate) enum ResponseFrame {
 }
 
 /// The caller's side of an open call. Dropping it means that the caller has gone away.
-pub(crate) struct CallerGuard(pub(crate) Arc<CloseFlag>);
+pub(crate) struct CallerPresenceGuard(pub(crate) Arc<CloseFlag>);
 
-impl Drop for CallerGuard {
+impl Drop for CallerPresenceGuard {
     fn drop(&mut self) {
         self.0.set();
     }
@@ -72,7 +72,7 @@ pub(crate) struct Receiver<T> {
 
 /// Creates a pipe that `side` sends into.
 pub(crate) fn pipe<T>(connection: &Arc<Connection>, side: Side) -> (Sender<T>, Receiver<T>) {
-    let (into, out) = mpsc::channel(WINDOW_MESSAGES);
+    let (into, out) = mpsc::channel(FLOW_CONTROL_WINDOW_MESSAGES);
     let sender = Sender {
         connection: Arc::clone(connection),
         side,
@@ -176,7 +176,7 @@ pub(crate) fn transmitted_status(status: &Status) -> Status {
 }
 
 /// A request as the server sees it.
-pub(crate) fn server_request<T>(metadata: MetadataMap, message: T) -> Request<T> {
+pub(crate) fn request_as_received<T>(metadata: MetadataMap, message: T) -> Request<T> {
     Request::from_parts(metadata, Extensions::new(), message)
 }
 

@@ -94,9 +94,9 @@ fn read_message(
     match parse_json(json, wanted.clone()) {
         Err((_, error)) if error.to_string().starts_with("invalid field mask") => {
             let mut value = parse_json(json, PhantomData::<Value>)?;
-            masks::rewrite_json(&mut value, wanted, masks::escape);
+            masks::rewrite_masks_in_json(&mut value, wanted, masks::escape_underscores);
             let mut message = parse_json(value.to_string().as_bytes(), wanted.clone())?;
-            masks::rewrite_message(&mut message, masks::unescape);
+            masks::rewrite_masks_in_message(&mut message, masks::unescape_underscores);
             Ok(message)
         }
         other => other,

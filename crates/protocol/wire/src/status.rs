@@ -155,7 +155,7 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
             Refusal::AccountNotFound => Problem::new(Reason::AccountNotFound, "the account does not exist"),
             Refusal::AccountPurged => Problem::new(Reason::AccountPurged, "this account was purged"),
             Refusal::StateForbids { state } => {
-                Problem::new(Reason::StateForbids, state_forbids_message(operation, *state))
+                Problem::new(Reason::StateForbids, forbidden_by_state_message(operation, *state))
                     .fact("state", state.name())
             }
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
@@ -311,7 +311,7 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
             details.set_retry_info(self.retry_after);
         }
         let mut status = Status::with_error_details(self.code(), truncate_message(&self.message), details);
-        if let Some(delay) = self.retry_after.filter(|_| needs_pushback(self.reason)) {
+        if let Some(delay) = self.retry_after.filter(|_| needs_retry_pushback(self.reason)) {
             let ms = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
             status.metadata_mut().insert(PUSHBACK_TRAILER, ms.into());
         }
@@ -358,7 +358,7 @@ pub fn code_name(code: Code) -> &'static str {
 /// nodes would respond in the same way. Libraries that retry by themselves wait for the pushback
 /// time *instead of* their own backoff. So the response gives no such time if another node can
 /// help, or if an election is in progress.
-fn needs_pushback(reason: Reason) -> bool {
+fn needs_retry_pushback(reason: Reason) -> bool {
     matches!(
         reason,
         Reason::Contention
@@ -464,7 +464,7 @@ fn default_retry_delay(reason: Reason) -> Option<Duration> {
 }
 
 /// The message that says why an account's state forbids an operation, and what to do.
-fn state_forbids_message(operation: &Operation, state: AccountState) -> String {
+fn forbidden_by_state_message(operation: &Operation, state: AccountState) -> String {
     let way_out = match (operation, state) {
         // A pending deletion can be undone until the purge is due.
         (Operation::Undelete { .. }, AccountState::PendingDeletion) => {
@@ -527,7 +527,7 @@ fn missing_identifier_error(operation: &Operation, index: u32) -> Problem {
             None,
             "the account does not have the identifier any more for which this code was created, or has verified only others".to_owned(),
         ),
-        _ => missing_identifier_in_changes(operation, index),
+        _ => describe_missing_identifier(operation, index),
     };
     let problem = Problem::new(Reason::IdentifierNotFound, message);
     let problem = match operation {
@@ -542,7 +542,7 @@ fn missing_identifier_error(operation: &Operation, index: u32) -> Problem {
 
 /// For the identifier change at `index`: the kind of the identifier that the account lacks, and an
 /// error message that names the change and that kind.
-fn missing_identifier_in_changes(operation: &Operation, index: u32) -> (Option<IdentifierKind>, String) {
+fn describe_missing_identifier(operation: &Operation, index: u32) -> (Option<IdentifierKind>, String) {
     let change = match operation {
         Operation::ChangeIdentifiers(change)
         | Operation::Transact(Transaction {

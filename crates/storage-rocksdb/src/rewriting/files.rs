@@ -53,7 +53,7 @@ pub(super) fn next_file_number(core: &SharedDatabase) -> Result<u64, EngineError
 }
 
 /// The number of the newest manifest of a store; 0 without one.
-pub(super) fn newest_manifest(store: &Path) -> Result<u64, EngineError> {
+pub(super) fn newest_manifest_number(store: &Path) -> Result<u64, EngineError> {
     Ok(file_numbers(&file_names(store)?, "MANIFEST-", "")
         .pop_last()
         .unwrap_or(0))
@@ -114,7 +114,7 @@ pub(super) fn kept_view_older_than(
     core.kept.with_views_locked(|root| {
         for name in file_names(root)? {
             let view = root.join(&name);
-            if view.is_dir() && newest_manifest(&view)? < manifest {
+            if view.is_dir() && newest_manifest_number(&view)? < manifest {
                 return Ok(Some(name));
             }
         }
@@ -135,7 +135,7 @@ pub(super) fn delete_stale_files(
     {
         return Ok(Some(CompactionBlocker::StagedTables));
     }
-    if set_aside.has_rows() {
+    if set_aside.has_store_files() {
         return Ok(Some(CompactionBlocker::DamagedData));
     }
     // Disabling and enabling file deletions makes RocksDB look for obsolete files now. Otherwise it

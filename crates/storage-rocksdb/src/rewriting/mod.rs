@@ -44,31 +44,31 @@ use crate::{bulk_operations, usage};
 const OPERATION_NAME: &str = "rewriting files";
 /// A dummy key that no row has. Deleting it gives RocksDB something to flush. The key is long, so
 /// that a few such flushes fill the manifest.
-static PADDING_KEY: [u8; 64 << 10] = [0xff; _];
+static DUMMY_TOMBSTONE_KEY: [u8; 64 << 10] = [0xff; _];
 /// The number of dummy writes, which force new write-ahead logs and a new manifest, that are made
 /// without a pause. After that, the caller is told to wait between writes.
-const PADDING_ROUNDS_MAX: u32 = 32;
+const DUMMY_WRITES_WITHOUT_PAUSE_MAX: u32 = 32;
 /// The free disk space that every compaction step leaves for other writers.
-const HEADROOM_BYTES: u64 = 16 << 20;
+const DISK_HEADROOM_BYTES: u64 = 16 << 20;
 
 /// Tracks the running compaction steps. Dropping this value interrupts them, so that shutdown does
 /// not wait for a compaction.
-pub(crate) struct RunningSteps {
+pub(crate) struct RunningCompactionSteps {
     core: Arc<SharedDatabase>,
     /// Set when the engine closes. Each running step holds a clone.
     is_closing: Arc<AtomicBool>,
 }
 
-impl RunningSteps {
+impl RunningCompactionSteps {
     pub(crate) fn of(core: &Arc<SharedDatabase>) -> Self {
-        RunningSteps {
+        RunningCompactionSteps {
             core: core.clone(),
             is_closing: Arc::default(),
         }
     }
 }
 
-impl Drop for RunningSteps {
+impl Drop for RunningCompactionSteps {
     fn drop(&mut self) {
         if Arc::strong_count(&self.is_closing) > 1 {
             self.is_closing.store(true, Ordering::SeqCst);
@@ -209,11 +209,11 @@ impl RewriteState {
                     Stage::Logs
                 }
                 Stage::Logs if self.logs.are_all_clean(core, self.first_settled)? => {
-                    self.first_clean_manifest = files::newest_manifest(&core.layout.db())? + 1;
+                    self.first_clean_manifest = files::newest_manifest_number(&core.layout.db())? + 1;
                     Stage::Manifest
                 }
                 Stage::Manifest
-                    if files::newest_manifest(&core.layout.db())? >= self.first_clean_manifest =>
+                    if files::newest_manifest_number(&core.layout.db())? >= self.first_clean_manifest =>
                 {
                     Stage::Done
                 }
@@ -236,11 +236,12 @@ impl RewriteState {
         if let Some(obstacle) = check_disk_space(core, 0)? {
             return Ok(Progress::Waiting(obstacle));
         }
-        // This snapshot makes RocksDB keep the tombstone of `PADDING_KEY` in a table. Without the
-        // snapshot there would be nothing to compact, and RocksDB would skip the compaction.
+        // This snapshot makes RocksDB keep the tombstone of `DUMMY_TOMBSTONE_KEY` in a table.
+        // Without the snapshot there would be nothing to compact, and RocksDB would skip the
+        // compaction.
         let _before_padding = core.db.snapshot();
         force_flush(core)?;
-        tables::compact(core, Family::RaftMeta, &PADDING_KEY, &PADDING_KEY, true);
+        tables::compact(core, Family::RaftMeta, &DUMMY_TOMBSTONE_KEY, &DUMMY_TOMBSTONE_KEY, true);
         self.first_settled = files::next_file_number(core)?;
         for family in Family::ALL {
             self.total_bytes += tables::table_bytes_from_key(&tables::list_tables(core, family)?, &[]);
@@ -337,12 +338,12 @@ impl RewriteState {
             return Ok(Progress::Waiting(obstacle));
         }
         force_flush(core)?;
-        // Compact away the tombstones of `PADDING_KEY`. Otherwise the new manifest would begin by
-        // listing every table that the dummy writes created.
-        tables::compact(core, Family::RaftMeta, &PADDING_KEY, &PADDING_KEY, false);
+        // Compact away the tombstones of `DUMMY_TOMBSTONE_KEY`. Otherwise the new manifest would
+        // begin by listing every table that the dummy writes created.
+        tables::compact(core, Family::RaftMeta, &DUMMY_TOMBSTONE_KEY, &DUMMY_TOMBSTONE_KEY, false);
         self.rounds += 1;
         Ok(match self.rounds {
-            ..PADDING_ROUNDS_MAX => self.progress(),
+            ..DUMMY_WRITES_WITHOUT_PAUSE_MAX => self.progress(),
             _ => Progress::Waiting(CompactionBlocker::ObsoleteFiles),
         })
     }
@@ -350,7 +351,7 @@ impl RewriteState {
 
 fn write_dummy_tombstone(core: &SharedDatabase) -> Result<(), EngineError> {
     let mut batch = Batch::default();
-    batch.delete(Family::RaftMeta, &PADDING_KEY[..]);
+    batch.delete(Family::RaftMeta, &DUMMY_TOMBSTONE_KEY[..]);
     let _among_writers = core.writers.read();
     write_to_rocksdb(core, &batch)
 }
@@ -366,7 +367,7 @@ fn force_flush(core: &SharedDatabase) -> Result<(), EngineError> {
 fn check_disk_space(core: &SharedDatabase, bytes: u64) -> Result<Option<CompactionBlocker>, EngineError> {
     let usage = usage::measure_and_publish(core)?;
     let stored: u64 = usage.families.iter().map(|(_, bytes)| bytes).sum();
-    let needed = bytes + stored.saturating_sub(usage.disk_bytes) + HEADROOM_BYTES;
+    let needed = bytes + stored.saturating_sub(usage.disk_bytes) + DISK_HEADROOM_BYTES;
     let Some(left) = usage.disk_free_bytes.unwrap_or(u64::MAX).checked_sub(needed) else {
         return Ok(Some(CompactionBlocker::NoRoom));
     };

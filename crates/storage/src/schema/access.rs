@@ -9,7 +9,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{AccessRules, Family, Millis, RealmId, RealmRoles, Role, RowKind, SerialNumber};
 
-use super::{Damaged, SHARD, bytes, message, row};
+use super::{Damaged, SHARD, encode_message, decode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -43,7 +43,7 @@ pub fn encode(rules: &AccessRules) -> Bytes {
             roles: roles_to_stored(roles),
         })
     });
-    bytes(&proto::AccessRules {
+    encode_message(&proto::AccessRules {
         revision: rules.revision,
         realm_rules: realm_rules.collect(),
         stopped: rules
@@ -75,7 +75,7 @@ pub fn encode(rules: &AccessRules) -> Bytes {
 
 /// Decodes the record of the rules.
 pub fn decode(record: Bytes) -> Result<AccessRules, Damaged> {
-    let stored: proto::AccessRules = message(FAMILY, record)?;
+    let stored: proto::AccessRules = decode_message(FAMILY, record)?;
     let mut roles = BTreeMap::new();
     for rule in stored.rules {
         let given = Some(roles_from_stored(rule.roles)?).filter(|given| !given.is_empty());

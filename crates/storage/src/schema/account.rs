@@ -17,7 +17,7 @@ use prost::encoding::{self, DecodeContext};
 use prost::{DecodeError, Message};
 
 use super::slotted::{self, ScannedRow};
-use super::{Damaged, PLACEMENT, bytes, decode_identifier_kind, lifecycle, merge, message, row};
+use super::{Damaged, PLACEMENT, encode_message, decode_identifier_kind, lifecycle, merge, decode_message, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -41,9 +41,9 @@ pub fn slot(realm: &Realm, id: &AccountId) -> Slot {
     thread_local! {
         /// A request needs the keys of many rows of one account, so each thread caches the last
         /// slot.
-        static LAST_SLOT: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
+        static LAST_COMPUTED_SLOT: RefCell<([u8; 32], String, Slot)> = const { RefCell::new(([0; 32], String::new(), Slot(0))) };
     }
-    LAST_SLOT.with_borrow_mut(|(key, known, slot)| {
+    LAST_COMPUTED_SLOT.with_borrow_mut(|(key, known, slot)| {
         if known != id.as_str() || *key != realm.slot_key {
             *key = realm.slot_key;
             id.as_str().clone_into(known);
@@ -91,12 +91,12 @@ pub fn decode_key(key: &[u8]) -> Result<AccountKey, Damaged> {
 
 /// Encodes the record of an account.
 pub fn encode(account: &Account) -> Bytes {
-    encode_with_creation(account, None)
+    encode_with_creation_record(account, None)
 }
 
 /// Encodes the record of an account, with the request that created it (see
 /// [`creation`](super::creation)).
-pub(super) fn encode_with_creation(account: &Account, creation: Option<proto::Creation>) -> Bytes {
+pub(super) fn encode_with_creation_record(account: &Account, creation: Option<proto::Creation>) -> Bytes {
     let body = proto::AccountBody {
         display_name: account.display_name.clone(),
         locale: account.locale.clone(),
@@ -109,7 +109,7 @@ pub(super) fn encode_with_creation(account: &Account, creation: Option<proto::Cr
             .collect(),
         labels: account.labels.clone(),
     };
-    bytes(&proto::Account {
+    encode_message(&proto::Account {
         revision: account.revision,
         create_time_ms: account.create_time.0,
         update_time_ms: account.update_time.0,
@@ -126,14 +126,14 @@ pub(super) fn encode_with_creation(account: &Account, creation: Option<proto::Cr
         deletion: account.deletion.map(deletion_to_proto),
         merge: account.merge.as_ref().map(merge::merge_to_proto),
         sessions_ended_ms: account.sessions_ended_ms,
-        body: bytes(&body),
+        body: encode_message(&body),
         creation,
     })
 }
 
 /// Decodes the record of the account with this id.
 pub fn decode(id: AccountId, record: Bytes) -> Result<Account, Damaged> {
-    decode_body(id, message(FAMILY, record)?, AccountDecodeLevel::Whole)
+    decode_body(id, decode_message(FAMILY, record)?, AccountDecodeLevel::Whole)
 }
 
 /// How much of an account is decoded. Fields that are not decoded are left empty.
@@ -209,7 +209,7 @@ fn decode_body(
 }
 
 /// Decodes the stored row of the account with this id.
-pub(super) fn read(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned<Account>, Damaged> {
+pub(super) fn decode_stored_row(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned<Account>, Damaged> {
     read_body(id, read_header(key, value)?, AccountDecodeLevel::Whole)
 }
 
@@ -218,7 +218,7 @@ pub(super) type AccountHeader = Versioned<proto::Account>;
 
 /// Decodes only the header of a stored value.
 pub(super) fn read_header(key: &[u8], value: &Bytes) -> Result<AccountHeader, Damaged> {
-    row::open(KIND, key, value, |record| message(FAMILY, record))
+    row::open(KIND, key, value, |record| decode_message(FAMILY, record))
 }
 
 /// Decodes the body of an account whose header was read with [`read_header`].
@@ -247,7 +247,7 @@ pub fn accounts_after<'v>(
             Ok(row) => row,
             Err(error) => return Some(Err(error)),
         };
-        let account = read(id, &key, &value);
+        let account = decode_stored_row(id, &key, &value);
         *has_failed = account.is_err();
         Some(account.map_err(EngineError::from))
     })
@@ -383,7 +383,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_part_of_an_account_is_the_same_as_in_the_whole(whole in account()) {
-            let header: proto::Account = message(FAMILY, encode(&whole)).unwrap();
+            let header: proto::Account = decode_message(FAMILY, encode(&whole)).unwrap();
             let part = |detail| decode_body(whole.id.clone(), header.clone(), detail).unwrap();
             let expected = Account { attributes: BTreeMap::new(), ..whole.clone() };
             prop_assert_eq!(part(AccountDecodeLevel::WithoutAttributes), expected);
@@ -494,7 +494,7 @@ mod tests {
         let mut batch = Batch::default();
         for realm in &realms {
             for number in 0..200 {
-                let account = arbitrary::plain_account(&format!("{}-{number}", realm.number.0));
+                let account = arbitrary::minimal_account(&format!("{}-{number}", realm.number.0));
                 let value = envelope::encode(0, Stamp(1), &encode(&account));
                 batch.put(FAMILY, key(realm, &account.id), value);
             }

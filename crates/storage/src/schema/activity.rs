@@ -6,7 +6,7 @@ use holdfast_types::{
     AutomaticChangeMarker, CredentialId, Family, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind,
 };
 
-use super::{Damaged, bytes, message, to_array};
+use super::{Damaged, encode_message, decode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Activity;
@@ -18,7 +18,7 @@ pub fn encode(activity: &LoginActivity) -> Bytes {
         method: attempt.method.clone(),
         time_ms: attempt.time.0,
     };
-    bytes(&proto::LoginActivity {
+    encode_message(&proto::LoginActivity {
         last_success: activity.last_success.as_ref().map(attempt),
         last_failure: activity.last_failure.as_ref().map(attempt),
         failures: activity.failures,
@@ -36,7 +36,7 @@ pub fn encode(activity: &LoginActivity) -> Bytes {
 
 /// Decodes the logins to an account.
 pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
-    let row: proto::LoginActivity = message(FAMILY, record)?;
+    let row: proto::LoginActivity = decode_message(FAMILY, record)?;
     let attempt = |attempt: proto::LoginAttempt| LoginAttempt {
         method: attempt.method,
         time: Millis(attempt.time_ms),

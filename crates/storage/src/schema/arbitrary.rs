@@ -54,7 +54,7 @@ pub(super) fn realm(number: u32) -> Realm {
 }
 
 /// An account without identifiers, attributes or labels.
-pub(super) fn plain_account(id: &str) -> Account {
+pub(super) fn minimal_account(id: &str) -> Account {
     Account {
         id: AccountId::new(id).unwrap(),
         revision: 1,
@@ -88,7 +88,7 @@ fn millis() -> impl Strategy<Value = Millis> {
     any::<u64>().prop_map(Millis)
 }
 
-fn kind() -> impl Strategy<Value = IdentifierKind> {
+fn identifier_kind() -> impl Strategy<Value = IdentifierKind> {
     select(vec![
         IdentifierKind::Email,
         IdentifierKind::Phone,
@@ -99,7 +99,7 @@ fn kind() -> impl Strategy<Value = IdentifierKind> {
 
 /// Generates short identifiers from a small alphabet, so that duplicates occur.
 pub(super) fn canonical_identifier() -> impl Strategy<Value = CanonicalIdentifier> {
-    (kind(), "[ab]{0,2}", "[ab]{0,2}", 0..3_u32).prop_map(|(kind, issuer, text, normalizer)| {
+    (identifier_kind(), "[ab]{0,2}", "[ab]{0,2}", 0..3_u32).prop_map(|(kind, issuer, text, normalizer)| {
         CanonicalIdentifier {
             kind,
             issuer,
@@ -334,7 +334,7 @@ pub(super) fn verification_codes() -> impl Strategy<Value = Vec<VerificationCode
         CodePurpose::Return,
     ]);
     let pending =
-        (kind(), text(), text(), any::<Option<[u8; 32]>>()).prop_map(|(kind, issuer, value, replaces)| {
+        (identifier_kind(), text(), text(), any::<Option<[u8; 32]>>()).prop_map(|(kind, issuer, value, replaces)| {
             PendingIdentifier {
                 kind,
                 issuer,
@@ -423,7 +423,7 @@ fn refusal() -> impl Strategy<Value = Refusal> {
     prop_oneof![
         3 => without_facts,
         1 => state.prop_map(|state| Refusal::StateForbids { state }),
-        1 => (kind(), any::<u32>()).prop_map(|(kind, index)| Refusal::IdentifierUnavailable { kind, index }),
+        1 => (identifier_kind(), any::<u32>()).prop_map(|(kind, index)| Refusal::IdentifierUnavailable { kind, index }),
         1 => any::<u64>().prop_map(|current| Refusal::EtagAhead { current }),
         1 => any::<u32>().prop_map(|index| Refusal::IdentifierNotFound { index }),
         1 => (text(), any::<u64>(), any::<u64>()).prop_map(|(what, limit, actual)| Refusal::LimitExceeded {
@@ -480,7 +480,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
         account_id(),
         any::<u64>(),
         vec(text(), 0..4),
-        vec(kind(), 0..4),
+        vec(identifier_kind(), 0..4),
         actor,
         option::of(request),
         option::of(any::<u64>().prop_map(Stamp)),
@@ -515,7 +515,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
         )
 }
 
-fn indexes() -> impl Strategy<Value = SearchIndexes> {
+fn any_search_indexes() -> impl Strategy<Value = SearchIndexes> {
     let field = select(vec![
         "email",
         "display_name",
@@ -531,7 +531,7 @@ fn indexes() -> impl Strategy<Value = SearchIndexes> {
     })
 }
 
-fn any_rules() -> impl Strategy<Value = RealmConfig> {
+fn any_realm_config() -> impl Strategy<Value = RealmConfig> {
     let policy = select(vec![UnverifiedPolicy::LookupAndHold, UnverifiedPolicy::HoldOnly]);
     (
         any::<[u64; 6]>(),
@@ -539,8 +539,8 @@ fn any_rules() -> impl Strategy<Value = RealmConfig> {
         policy,
         any::<[bool; 3]>(),
         text(),
-        indexes(),
-        btree_map(kind(), any::<u64>(), 0..3),
+        any_search_indexes(),
+        btree_map(identifier_kind(), any::<u64>(), 0..3),
     )
         .prop_map(
             |(
@@ -594,7 +594,7 @@ pub(super) fn any_realm() -> impl Strategy<Value = Realm> {
         any::<u32>(),
         any::<[u8; 32]>(),
         vec(claim_key, 1..4),
-        any_rules(),
+        any_realm_config(),
         any::<u64>(),
         1..4_u32,
     )

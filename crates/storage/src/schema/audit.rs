@@ -15,7 +15,7 @@ use holdfast_types::{
     AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Family, Millis, RowKind,
 };
 
-use super::{Damaged, SHARD, bytes, message, row};
+use super::{Damaged, SHARD, encode_message, decode_message, row};
 use crate::engine::{Direction, EngineError, Row, View};
 use crate::proto;
 
@@ -26,7 +26,7 @@ const PREFIX: [u8; 5] = KIND.prefix(SHARD);
 const KEY_LEN: usize = 22;
 /// Number of newest rows to search for the one that was stored last. That row may have an earlier
 /// time than others, because node clocks differ, and some rows are stored late.
-const LOOKBACK_ROWS: usize = 16;
+const LAST_APPEND_SEARCH_ROWS: usize = 16;
 
 /// The key of an audit log row.
 pub fn key(place: AuditPosition) -> Bytes {
@@ -54,7 +54,7 @@ fn decode_key(key: &[u8]) -> Option<AuditPosition> {
 /// # Errors
 /// If a stored row cannot be read.
 pub fn append(view: &dyn View, place: AuditPosition, records: &Bytes) -> Result<Write, EngineError> {
-    let size = bytes(&proto::AuditRecords {
+    let size = encode_message(&proto::AuditRecords {
         bytes_before: total_bytes_written(view, place.kind)?,
         ..proto::AuditRecords::default()
     });
@@ -137,7 +137,7 @@ fn kind_prefix(kind: AuditKind) -> Vec<u8> {
 /// The size of all rows of a kind, including those that were deleted.
 fn total_bytes_written(view: &dyn View, kind: AuditKind) -> Result<u64, EngineError> {
     let mut stored: u64 = 0;
-    for row in scan_kind(view, kind, Direction::Backward).take(LOOKBACK_ROWS) {
+    for row in scan_kind(view, kind, Direction::Backward).take(LAST_APPEND_SEARCH_ROWS) {
         let row = row?;
         let (_, RunningSize { bytes_before }) = decode_row(&row)?;
         stored = stored.max(bytes_before + (row.0.len() + row.1.len()) as u64);
@@ -156,7 +156,7 @@ struct RunningSize {
 
 fn decode_row<M: prost::Message + Default>((key, value): &Row) -> Result<(AuditPosition, M), Damaged> {
     let place = decode_key(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
-    let records = row::open(KIND, key, value, |record| message(FAMILY, record))?;
+    let records = row::open(KIND, key, value, |record| decode_message(FAMILY, record))?;
     Ok((place, records.value))
 }
 
@@ -188,7 +188,7 @@ pub fn encode(time: Millis, kind: AuditKind, groups: &[AuditGroup]) -> Bytes {
             reason: call.reason.clone(),
             entries: entries.iter().map(entry).collect(),
         });
-    bytes(&proto::AuditRecords {
+    encode_message(&proto::AuditRecords {
         groups: groups.collect(),
         bytes_before: 0,
     })
@@ -199,7 +199,7 @@ pub fn encode(time: Millis, kind: AuditKind, groups: &[AuditGroup]) -> Bytes {
 /// # Errors
 /// If the records cannot be decoded.
 pub fn check(records: &Bytes) -> Result<(), Damaged> {
-    message::<proto::AuditRecords>(FAMILY, records.clone()).map(drop)
+    decode_message::<proto::AuditRecords>(FAMILY, records.clone()).map(drop)
 }
 
 fn decode_groups(place: AuditPosition, records: proto::AuditRecords) -> Vec<AuditGroup> {
@@ -393,7 +393,7 @@ mod tests {
         }];
         let stored = encode(Millis(100), AuditKind::Read, &read);
         assert_eq!(hex(&stored), "0a0e3a08120172220161280742023466");
-        let stored = message(FAMILY, stored).unwrap();
+        let stored = decode_message(FAMILY, stored).unwrap();
         assert_eq!(decode_groups(audit_position(100, AuditKind::Read), stored), read);
     }
 }

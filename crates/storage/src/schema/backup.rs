@@ -9,7 +9,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Family, Millis, RowKind};
 
-use super::{Damaged, SHARD, bytes, message, row};
+use super::{Damaged, SHARD, encode_message, decode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -45,7 +45,7 @@ pub fn mutation(backup: &Backup, expect: ExpectedRowState) -> Mutation {
 
 /// Encodes the record.
 pub fn encode(backup: &Backup) -> Bytes {
-    bytes(&proto::Backup {
+    encode_message(&proto::Backup {
         name: backup.name.clone(),
         state_time_ms: backup.state_time.0,
         size_bytes: backup.size_bytes,
@@ -54,7 +54,7 @@ pub fn encode(backup: &Backup) -> Bytes {
 
 /// Decodes the record.
 pub fn decode(record: Bytes) -> Result<Backup, Damaged> {
-    let backup: proto::Backup = message(FAMILY, record)?;
+    let backup: proto::Backup = decode_message(FAMILY, record)?;
     Ok(Backup {
         name: backup.name,
         state_time: Millis(backup.state_time_ms),

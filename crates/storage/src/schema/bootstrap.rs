@@ -13,7 +13,7 @@ use holdfast_types::{
     ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Stamp, Usage,
 };
 
-use super::{Damaged, SHARD, bytes, message, realm, row, usage};
+use super::{Damaged, SHARD, encode_message, decode_message, realm, row, usage};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -72,7 +72,7 @@ pub fn realm_with_new_keys(id: RealmId) -> Result<Realm, getrandom::Error> {
 
 /// The write that records the feature level that the cluster was created with.
 pub fn write(feature_level: u32) -> Write {
-    let body = bytes(&proto::Founding { feature_level });
+    let body = encode_message(&proto::Founding { feature_level });
     row::put(KIND, Bytes::from_static(&KEY), body)
 }
 
@@ -84,12 +84,12 @@ pub fn read(view: &dyn View) -> Result<u32, EngineError> {
 }
 
 /// When the cluster was created, or its bulk load finished.
-pub(super) fn stamp(view: &dyn View) -> Result<Option<Stamp>, EngineError> {
+pub(super) fn bootstrap_stamp(view: &dyn View) -> Result<Option<Stamp>, EngineError> {
     Ok(row::get(view, KIND, &KEY, decode)?.map(|founding| founding.stamp))
 }
 
 fn decode(record: Bytes) -> Result<u32, Damaged> {
-    let founding: proto::Founding = message(FAMILY, record)?;
+    let founding: proto::Founding = decode_message(FAMILY, record)?;
     Ok(founding.feature_level)
 }
 

@@ -18,7 +18,7 @@ use holdfast_types::{
 use uuid::Uuid;
 
 use super::cursor::Cursor;
-use super::{Damaged, bytes, decode_identifier_kind, message, row, to_array};
+use super::{Damaged, encode_message, decode_identifier_kind, decode_message, row, to_array};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -42,7 +42,7 @@ pub struct ChangeRow {
 
 /// Encodes the record of a change.
 pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
-    bytes(&proto::ChangeEvent {
+    encode_message(&proto::ChangeEvent {
         realm: realm.0,
         kind: kind_to_proto(event.kind).into(),
         account: event.account.as_str().to_owned(),
@@ -79,7 +79,7 @@ pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
 
 /// Decodes the record of a change.
 pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
-    let event: proto::ChangeEvent = message(FAMILY, record)?;
+    let event: proto::ChangeEvent = decode_message(FAMILY, record)?;
     let kinds = event
         .identifier_kinds
         .into_iter()

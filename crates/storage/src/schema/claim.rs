@@ -17,7 +17,7 @@ use holdfast_types::{
 };
 use sha2::Sha256;
 
-use super::{Damaged, PLACEMENT, bytes, message};
+use super::{Damaged, PLACEMENT, encode_message, decode_message};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Claim;
@@ -83,7 +83,7 @@ pub fn older_storage_keys(realm: &Realm, identifier: &CanonicalIdentifier) -> im
 /// Encodes the record of a claim.
 pub fn encode(claim: &Claim) -> Bytes {
     use proto::claim::State;
-    bytes(&proto::Claim {
+    encode_message(&proto::Claim {
         owner: claim.owner.as_str().to_owned(),
         state: Some(match claim.state {
             ClaimState::Held { verified } => State::Held(proto::Held { verified }),
@@ -95,7 +95,7 @@ pub fn encode(claim: &Claim) -> Bytes {
 /// Decodes the record of a claim.
 pub fn decode(record: Bytes) -> Result<Claim, Damaged> {
     use proto::claim::State;
-    let claim: proto::Claim = message(FAMILY, record)?;
+    let claim: proto::Claim = decode_message(FAMILY, record)?;
     Ok(Claim {
         owner: AccountId::new(claim.owner).map_err(|error| Damaged::new(FAMILY, error.reason))?,
         state: match claim

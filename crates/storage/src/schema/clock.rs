@@ -5,7 +5,7 @@ use holdfast_accounts::{ItemKey, Row, RowKey, Versioned};
 use holdfast_machine::{Body, Mutation, Write};
 use holdfast_types::{Correction, Corrections, Item, Millis, Realm, RowKind, Stamp};
 
-use super::{Record, SHARD, message, row, session};
+use super::{Record, SHARD, decode_message, row, session};
 use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::Clock;
@@ -20,7 +20,7 @@ pub fn read(view: &dyn View) -> Result<Record<Clock>, EngineError> {
 /// Reads the recorded corrections of the log clock (the replicated time).
 pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
     // This runs for every item read, so it avoids the key copy that `read` makes.
-    let decode = |record| message::<Clock>(KIND.family(), record);
+    let decode = |record| decode_message::<Clock>(KIND.family(), record);
     let found = row::get(view, KIND, &KIND.prefix(SHARD), decode)?;
     Ok(found.map_or(Corrections(Vec::new()), |row| row.value.corrections()))
 }
@@ -34,7 +34,7 @@ pub fn corrections_after(body: &Body) -> Result<Option<Corrections>, EngineError
     let Some(Write::Put { body, .. }) = record.writes.first() else {
         return Ok(None);
     };
-    Ok(Some(message::<Clock>(KIND.family(), body.clone())?.corrections()))
+    Ok(Some(decode_message::<Clock>(KIND.family(), body.clone())?.corrections()))
 }
 
 impl Clock {

@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, Consents, Decision, Family, Millis, Origin, Purpose, PurposeKey, Realm, RowKind, Secret,
 };
 
-use super::{Damaged, bytes, credential, decode_account_ids, message, to_array};
+use super::{Damaged, encode_message, credential, decode_account_ids, decode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Consents;
@@ -34,14 +34,14 @@ pub(super) fn encode(consents: &Consents) -> Bytes {
         key: Bytes::copy_from_slice(&one.key.0),
         origin: origin(&one.origin),
     });
-    bytes(&proto::Consents {
+    encode_message(&proto::Consents {
         decisions: decisions.collect(),
         keys: keys.collect(),
     })
 }
 
 pub(super) fn decode(record: Bytes) -> Result<Consents, Damaged> {
-    let stored: proto::Consents = message(FAMILY, record)?;
+    let stored: proto::Consents = decode_message(FAMILY, record)?;
     let decisions = stored.decisions.into_iter().map(|one| {
         Ok(Decision {
             purpose: one.purpose,

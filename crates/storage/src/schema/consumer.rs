@@ -6,7 +6,7 @@ use std::ops::Bound;
 use holdfast_types::{RealmNumber, RowKind};
 
 use super::cursor::Cursor;
-use super::{Record, message, realm_key, row};
+use super::{Record, decode_message, realm_key, row};
 use crate::engine::{EngineError, View};
 pub use crate::proto::Consumer;
 
@@ -27,7 +27,7 @@ pub fn all(view: &dyn View, realm: RealmNumber) -> Result<Vec<(String, Consumer)
     let rows = Cursor::new(view, KIND.family(), Bound::Included(from), Bound::Excluded(end));
     let read = rows.map(|found| {
         let (key, value) = found?;
-        let consumer = row::open(KIND, &key, &value, |record| message(KIND.family(), record))?;
+        let consumer = row::open(KIND, &key, &value, |record| decode_message(KIND.family(), record))?;
         Ok((
             String::from_utf8_lossy(&key[name_at..]).into_owned(),
             consumer.value,

@@ -18,7 +18,7 @@ use crate::proto;
 
 /// The per-request state for reading and writing creation records: idempotency records that are
 /// embedded in the row of the account that they created.
-pub(super) struct CreationRecords {
+pub(super) struct CreationRecordContext {
     /// Whether new accounts may embed their idempotency record. True once all cluster members
     /// support that.
     may_write: bool,
@@ -31,12 +31,12 @@ pub(super) struct CreationRecords {
     read: Mutex<Vec<(AccountId, Option<AccountHeader>)>>,
 }
 
-impl CreationRecords {
+impl CreationRecordContext {
     /// Prepares for reading and writing creation records in one view. `state` may be slightly older
     /// than the view's rows.
     pub(super) fn new(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
         let window_ms = realm.config.request_window_ms;
-        CreationRecords {
+        CreationRecordContext {
             may_write: state.has(Feature::Sequencer),
             floor: state.request_floor,
             oldest: state
@@ -63,7 +63,7 @@ impl CreationRecords {
 
     /// The idempotency record that is embedded in `account`, if the request `key` created that
     /// account and the record has not expired.
-    pub(super) fn embedded_record(
+    pub(super) fn embedded_request_record(
         &self,
         key: &RequestKey,
         request_key: &Bytes,

@@ -7,7 +7,7 @@ use holdfast_types::{
     PasswordSetRevision, Realm, RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
 };
 
-use super::{Damaged, account, bytes, message, to_array};
+use super::{Damaged, account, encode_message, decode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Credentials;
@@ -21,14 +21,14 @@ pub(super) fn auxiliary_key(realm: &Realm, account: &AccountId, suffix: &[u8]) -
 
 /// Encodes the credentials of an account.
 pub fn encode(credentials: &[Credential]) -> Bytes {
-    bytes(&proto::Credentials {
+    encode_message(&proto::Credentials {
         credentials: credentials.iter().map(to_proto).collect(),
     })
 }
 
 /// Decodes the credentials of an account.
 pub fn decode(record: Bytes) -> Result<Vec<Credential>, Damaged> {
-    let row: proto::Credentials = message(FAMILY, record)?;
+    let row: proto::Credentials = decode_message(FAMILY, record)?;
     row.credentials.into_iter().map(from_proto).collect()
 }
 

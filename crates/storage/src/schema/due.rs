@@ -13,7 +13,7 @@ use holdfast_machine::Write;
 use holdfast_types::{AccountId, Bucket, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, account, bytes, message, row, session};
+use super::{Damaged, account, encode_message, decode_message, row, session};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -102,7 +102,7 @@ pub fn decode_key(key: &[u8]) -> Result<(Bucket, RealmNumber, DueKey), Damaged> 
 /// Encodes the record of a deadline.
 pub fn encode(action: DueAction) -> Bytes {
     use proto::due::Action;
-    bytes(&proto::Due {
+    encode_message(&proto::Due {
         action: Some(match action {
             DueAction::PurgeAccount => Action::PurgeAccount(proto::PurgeAccount {}),
             DueAction::EndRestrictions => Action::EndRestrictions(proto::EndRestrictions {}),
@@ -116,7 +116,7 @@ pub fn encode(action: DueAction) -> Bytes {
 /// Decodes the record of a deadline.
 pub fn decode(record: Bytes) -> Result<DueAction, Damaged> {
     use proto::due::Action;
-    let due: proto::Due = message(FAMILY, record)?;
+    let due: proto::Due = decode_message(FAMILY, record)?;
     match due
         .action
         .ok_or_else(|| Damaged::new(FAMILY, "its action has an unknown kind"))?

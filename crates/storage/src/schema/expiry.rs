@@ -11,7 +11,7 @@ use holdfast_types::{AccountId, Family, ItemPlace, Realm, RowKind, Stamp};
 
 use super::cursor::Cursor;
 use super::item::{self, STEP_BYTES_MAX};
-use super::{Damaged, bytes, credential, message, row};
+use super::{Damaged, encode_message, credential, decode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -48,11 +48,11 @@ fn decode_key(rest: &[u8]) -> Option<ExpiryKey> {
 }
 
 pub(super) fn encode(kib: u64) -> Bytes {
-    bytes(&proto::Expiry { kib })
+    encode_message(&proto::Expiry { kib })
 }
 
 pub(super) fn decode(record: Bytes) -> Result<u64, Damaged> {
-    Ok(message::<proto::Expiry>(FAMILY, record)?.kib)
+    Ok(decode_message::<proto::Expiry>(FAMILY, record)?.kib)
 }
 
 /// Scans the expiry index from the stamp `first` on. Each entry comes with the size of its item's
@@ -152,13 +152,13 @@ mod tests {
         );
 
         let stored = Bytes::from_static(b"\x40\x01\x5a\x04\x08\x05\x10\x01");
-        let rules = collection::from_proto(message(FAMILY, stored.clone()).unwrap()).unwrap();
+        let rules = collection::from_proto(decode_message(FAMILY, stored.clone()).unwrap()).unwrap();
         let own = OfRealm {
             ttl_max_ms: Some(5),
             no_personal_data: true,
         };
         assert_eq!(
-            (rules.of_realm, bytes(&collection::to_proto(&rules))),
+            (rules.of_realm, encode_message(&collection::to_proto(&rules))),
             (Some(own), stored)
         );
     }

@@ -67,7 +67,7 @@ pub fn step(
         keys.value.giving_up = false;
         return Ok(Some((keys.mutation(), Progress::default())));
     };
-    let mut step = DiscardStep {
+    let mut step = SecretDiscardStep {
         view,
         state,
         // Make the step conditional on the row of the cluster's keys. Otherwise a delayed step
@@ -115,7 +115,7 @@ pub fn survivor_of(view: &dyn View, realm: &Realm, id: &AccountId) -> Result<Opt
     Ok(found.and_then(|row| row.value.merge).map(|merge| merge.survivor))
 }
 
-struct DiscardStep<'s> {
+struct SecretDiscardStep<'s> {
     view: &'s Arc<dyn View>,
     state: &'s State,
     mutation: Mutation,
@@ -123,7 +123,7 @@ struct DiscardStep<'s> {
     bytes: u64,
 }
 
-impl DiscardStep<'_> {
+impl SecretDiscardStep<'_> {
     fn discard_row(&mut self, kind: RowKind, (key, value): &Row) -> Result<(), EngineError> {
         match kind {
             RowKind::Credentials => self.discard_secret(kind, key, UndecryptableData::Credentials)?,

@@ -13,7 +13,7 @@ use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Caller, Family, Millis, Realm, RequestId, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, bytes, message, request, row};
+use super::{Damaged, SHARD, encode_message, decode_message, request, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -104,7 +104,7 @@ pub fn forget(view: &dyn View, before: Millis, limit: usize) -> Result<Option<Mu
 
 /// Encodes the record of an import.
 pub fn encode(progress: &ImportProgress) -> Bytes {
-    bytes(&proto::ImportProgress {
+    encode_message(&proto::ImportProgress {
         resume_after_index: progress.resume_after_index,
         reserved_through_index: progress.reserved_through_index,
         segments: progress
@@ -132,7 +132,7 @@ pub fn encode(progress: &ImportProgress) -> Bytes {
 
 /// Decodes the record of an import.
 pub fn decode(record: Bytes) -> Result<ImportProgress, Damaged> {
-    let progress: proto::ImportProgress = message(FAMILY, record)?;
+    let progress: proto::ImportProgress = decode_message(FAMILY, record)?;
     let mode = match proto::ImportMode::try_from(progress.mode) {
         Ok(proto::ImportMode::Unspecified) => None,
         Ok(proto::ImportMode::Create) => Some(ImportMode::Create),

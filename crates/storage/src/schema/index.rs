@@ -33,8 +33,8 @@ const TYPE_TIME: u8 = 2;
 /// A byte that sorts after every encoded value, for the upper bound of a scan.
 const VALUE_UPPER_BOUND: u8 = 3;
 /// The terminator of an indexed text, which says whether the text is complete or truncated.
-const TEXT_COMPLETE: u8 = 0;
-const TEXT_TRUNCATED: u8 = 1;
+const COMPLETE_TEXT_TERMINATOR: u8 = 0;
+const TRUNCATED_TEXT_TERMINATOR: u8 = 1;
 /// A byte that sorts after every account ID, for the upper bound of a scan.
 const ID_UPPER_BOUND: u8 = 0xff;
 
@@ -63,9 +63,9 @@ pub(super) fn entry(field: &SearchField, state: AccountState, value: &IndexedVal
             entry.put_u8(TYPE_TEXT);
             entry.put_slice(&text.as_bytes()[..end]);
             entry.put_u8(if end == text.len() {
-                TEXT_COMPLETE
+                COMPLETE_TEXT_TERMINATOR
             } else {
-                TEXT_TRUNCATED
+                TRUNCATED_TEXT_TERMINATOR
             });
         }
         IndexedValue::Time(ms) => {
@@ -111,7 +111,7 @@ fn value_range(wanted: &SearchPredicate) -> (Vec<u8>, Vec<u8>) {
             }
             (first, end)
         }
-        SearchPredicate::Text(whole) => (text(whole, &[TEXT_COMPLETE]), text(whole, &[TEXT_TRUNCATED])),
+        SearchPredicate::Text(whole) => (text(whole, &[COMPLETE_TEXT_TERMINATOR]), text(whole, &[TRUNCATED_TEXT_TERMINATOR])),
         SearchPredicate::Times { from, until } => (
             until.map_or_else(|| vec![TYPE_TIME], time),
             from.map_or_else(|| vec![VALUE_UPPER_BOUND], time),
@@ -209,7 +209,7 @@ fn read_match(
     position: Bytes,
 ) -> Result<Found, EngineError> {
     let bad = || Damaged::new(FAMILY, "its key has the wrong format");
-    let value_len = value_len(&position).ok_or_else(bad)?;
+    let value_len = encoded_value_len(&position).ok_or_else(bad)?;
     let id = std::str::from_utf8(&position[value_len..]).map_err(|_| bad())?;
     let account = AccountId::new(id).map_err(|_| bad())?;
     let entry = &key[PREFIX.len() + 4..source.value_at + value_len];
@@ -228,14 +228,14 @@ fn read_match(
 }
 
 /// The length of the encoded index value at the start of `bytes`.
-fn value_len(bytes: &[u8]) -> Option<usize> {
+fn encoded_value_len(bytes: &[u8]) -> Option<usize> {
     match *bytes.first()? {
         TYPE_TEXT => {
             let text = &bytes[1..];
             Some(
                 1 + text
                     .iter()
-                    .position(|byte| [TEXT_COMPLETE, TEXT_TRUNCATED].contains(byte))?
+                    .position(|byte| [COMPLETE_TEXT_TERMINATOR, TRUNCATED_TEXT_TERMINATOR].contains(byte))?
                     + 1,
             )
         }

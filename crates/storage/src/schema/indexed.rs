@@ -14,7 +14,7 @@ use holdfast_machine::{ExpectedRowState, Guard, Write};
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Family, Realm, RealmNumber, RowKind, SearchIndexes};
 
-use super::{Damaged, SHARD, bytes, index, message, row};
+use super::{Damaged, SHARD, encode_message, index, decode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -34,14 +34,14 @@ pub fn key(realm: RealmNumber, account: &AccountId) -> Bytes {
 /// Encodes the entries of an account. An entry is the part of an index row's key from the field to
 /// the value.
 pub fn encode(entries: &BTreeSet<Bytes>) -> Bytes {
-    bytes(&proto::IndexedAccount {
+    encode_message(&proto::IndexedAccount {
         entries: entries.iter().cloned().collect(),
     })
 }
 
 /// Decodes the entries of an account.
 pub fn decode(record: Bytes) -> Result<BTreeSet<Bytes>, Damaged> {
-    let row: proto::IndexedAccount = message(FAMILY, record)?;
+    let row: proto::IndexedAccount = decode_message(FAMILY, record)?;
     Ok(row.entries.into_iter().collect())
 }
 

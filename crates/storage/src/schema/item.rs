@@ -18,7 +18,7 @@ pub use self::scan::{
     CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, find_session, inventory,
     next_item_move_step, scan, scan_collections_in_use,
 };
-use super::{Damaged, account, bytes, credential, message, session, to_array};
+use super::{Damaged, account, encode_message, credential, decode_message, session, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Item;
@@ -58,7 +58,7 @@ fn decode_key(key: &[u8]) -> Result<ItemKey, Damaged> {
 
 /// Encodes the record of an item.
 pub fn encode(item: &Item) -> Bytes {
-    bytes(&proto::Item {
+    encode_message(&proto::Item {
         revision: item.revision,
         value: match &item.value {
             ItemValue::Data(data) => data.clone(),
@@ -77,7 +77,7 @@ pub fn encode(item: &Item) -> Bytes {
 
 /// Decodes the record of an item.
 pub fn decode(record: Bytes) -> Result<Item, Damaged> {
-    let item: proto::Item = message(FAMILY, record)?;
+    let item: proto::Item = decode_message(FAMILY, record)?;
     let value = if item.is_json {
         let text = String::from_utf8(item.value.into());
         ItemValue::Json(text.map_err(|_| Damaged::new(FAMILY, "its JSON is no text"))?)
@@ -118,7 +118,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
     };
     let visited = inventory.visited.clone();
     let expiries = Some(inventory.expiries).filter(|index| *index != ExpiryIndex::default());
-    bytes(&proto::Inventory {
+    encode_message(&proto::Inventory {
         revision: inventory.revision,
         collections: inventory.collections.iter().map(tally).collect(),
         is_set_aside: inventory.is_set_aside,
@@ -145,7 +145,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
 /// Decodes the record of an inventory.
 pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
     use proto::inventory::Moving as Stored;
-    let stored: proto::Inventory = message(FAMILY, record)?;
+    let stored: proto::Inventory = decode_message(FAMILY, record)?;
     // Insert the entries one by one. `collect` would copy them to a list, and sort them again.
     let mut collections = BTreeMap::new();
     for (name, stored) in stored.collections {
@@ -251,9 +251,9 @@ mod tests {
         );
 
         let stored = Bytes::from_static(b"\x40\x01\x50\x01");
-        let rules = collection::from_proto(message(FAMILY, stored.clone()).unwrap()).unwrap();
+        let rules = collection::from_proto(decode_message(FAMILY, stored.clone()).unwrap()).unwrap();
         assert_eq!(
-            (rules.unique_keys, bytes(&collection::to_proto(&rules))),
+            (rules.unique_keys, encode_message(&collection::to_proto(&rules))),
             (true, stored)
         );
     }
@@ -285,9 +285,9 @@ mod tests {
         );
 
         let stored = Bytes::from_static(b"\x40\x03\x60\x01");
-        let rules = collection::from_proto(message(FAMILY, stored.clone()).unwrap()).unwrap();
+        let rules = collection::from_proto(decode_message(FAMILY, stored.clone()).unwrap()).unwrap();
         assert_eq!(
-            (rules.sessions, bytes(&collection::to_proto(&rules))),
+            (rules.sessions, encode_message(&collection::to_proto(&rules))),
             (true, stored)
         );
     }

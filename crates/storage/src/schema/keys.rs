@@ -155,7 +155,7 @@ mod tests {
             ..Keys::default()
         };
         assert_eq!(
-            &crate::schema::bytes(&keys)[..],
+            &crate::schema::encode_message(&keys)[..],
             b"\x2a\x01b\x32\x01c\x3a\x01a\x40\x01\x48\x01"
         );
     }

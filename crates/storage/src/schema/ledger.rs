@@ -19,7 +19,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, Record, SHARD, bytes, decode_account_ids, message, realm_key, row, to_array};
+use super::{Damaged, Record, SHARD, encode_message, decode_account_ids, decode_message, realm_key, row, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto::{self, ErasureKind, ErasureNumber};
 pub use crate::proto::{LogMark, Order, Stages};
@@ -52,7 +52,7 @@ impl Entry {
     /// Decodes the stored value of an entry, as [`raw_entries_after`] returns it.
     pub fn decode(value: &Bytes) -> Result<Entry, Damaged> {
         let envelope = envelope::decode(value).map_err(|error| Damaged::new(FAMILY, error.to_string()))?;
-        let stored: proto::Erasure = message(FAMILY, envelope.body)?;
+        let stored: proto::Erasure = decode_message(FAMILY, envelope.body)?;
         let (kind, accounts) = (stored.kind(), decode_account_ids(FAMILY, stored.accounts)?);
         let case = || to_array(FAMILY, "the id of a case", &stored.key_id).map(CaseId);
         let erasure = match (kind, &accounts[..]) {
@@ -140,7 +140,7 @@ fn encode(number: u64, realm: Option<&Realm>, erasure: &Erasure) -> Bytes {
         Erasure::Lifted { account, case } => (ErasureKind::Lifted, vec![account], &case.0),
         Erasure::Spared(account) => (ErasureKind::Spared, account.iter().collect(), &[]),
     };
-    bytes(&proto::Erasure {
+    encode_message(&proto::Erasure {
         number,
         realm: realm.map_or(0, |realm| realm.number.0),
         realm_fingerprint: realm.map(fingerprint).unwrap_or_default(),
@@ -186,7 +186,7 @@ pub fn append<'e>(
             let key = realm_key(RowKind::Erased, realm.number, account.as_str());
             mutation
                 .writes
-                .push(row::put(RowKind::Erased, key, bytes(&last.value)));
+                .push(row::put(RowKind::Erased, key, encode_message(&last.value)));
         }
     }
     mutation.extend(last.mutation());
@@ -307,7 +307,7 @@ mod tests {
             ..Stages::default()
         };
         assert_eq!(
-            &bytes(&stages)[..],
+            &encode_message(&stages)[..],
             b"\x4a\x05\x0a\x01a\x10\x07\x62\x01b\x6a\x05\x0a\x01c\x10\x03"
         );
     }

@@ -47,11 +47,11 @@ pub(super) fn legal_hold_from_proto(hold: proto::LegalHold) -> LegalHold {
 mod tests {
     use super::*;
     use crate::schema::account;
-    use crate::schema::arbitrary::{hex, plain_account};
+    use crate::schema::arbitrary::{hex, minimal_account};
 
     #[test]
     fn golden_bytes() {
-        let mut account = plain_account("ann");
+        let mut account = minimal_account("ann");
         account.restrictions = vec![Restriction {
             code: "fraud".into(),
             create_time: Millis(6),

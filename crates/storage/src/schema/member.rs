@@ -10,7 +10,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Family, Location, NodeId, RowKind};
 
-use super::{Damaged, SHARD, bytes, message, row};
+use super::{Damaged, SHARD, encode_message, decode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -56,7 +56,7 @@ pub fn mutation(node: NodeId, member: Member, expect: ExpectedRowState) -> Mutat
 
 /// Encodes the record of a node id.
 pub fn encode(member: Member) -> Bytes {
-    bytes(&proto::Member {
+    encode_message(&proto::Member {
         joined: member.joined,
         retired: member.retired,
         zone: member.location.zone,
@@ -67,7 +67,7 @@ pub fn encode(member: Member) -> Bytes {
 
 /// Decodes the record of a node id.
 pub fn decode(record: Bytes) -> Result<Member, Damaged> {
-    let member: proto::Member = message(FAMILY, record)?;
+    let member: proto::Member = decode_message(FAMILY, record)?;
     Ok(Member {
         joined: member.joined,
         retired: member.retired,

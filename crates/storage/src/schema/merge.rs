@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_accounts::{MovedByMerge, Remains};
 use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm, RowKind};
 
-use super::{Damaged, account, activity, bytes, credential, lifecycle, message, to_array};
+use super::{Damaged, account, activity, encode_message, credential, lifecycle, decode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Remains;
@@ -20,14 +20,14 @@ pub fn key(realm: &Realm, survivor: &AccountId) -> Bytes {
 
 /// Encodes the undo data of the merges into one account.
 pub fn encode(remains: &[Remains]) -> Bytes {
-    bytes(&proto::Merges {
+    encode_message(&proto::Merges {
         remains: remains.iter().map(to_proto).collect(),
     })
 }
 
 /// Decodes the undo data of the merges into one account.
 pub fn decode(record: Bytes) -> Result<Vec<Remains>, Damaged> {
-    let row: proto::Merges = message(FAMILY, record)?;
+    let row: proto::Merges = decode_message(FAMILY, record)?;
     row.remains.into_iter().map(from_proto).collect()
 }
 
@@ -124,7 +124,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::schema::arbitrary::{self, hex, merge_undo_data, plain_account};
+    use crate::schema::arbitrary::{self, hex, merge_undo_data, minimal_account};
 
     proptest! {
         #[test]
@@ -145,7 +145,7 @@ mod tests {
         let credentials = hex(&account::key(&realm, &account));
         assert_eq!(hex(&key(&realm, &account)), format!("{credentials}2f6d"));
         let remains = Remains {
-            account: plain_account("bob"),
+            account: minimal_account("bob"),
             credentials: Vec::new(),
             activity: LoginActivity {
                 failures: 2,
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn golden_bytes_of_a_merged_account() {
-        let mut account = plain_account("bob");
+        let mut account = minimal_account("bob");
         account.merge = Some(Merge {
             survivor: AccountId::new("ann").unwrap(),
             undo_time: Some(Millis(5)),

@@ -110,12 +110,12 @@ impl From<Damaged> for EngineError {
 }
 
 /// Decodes a record's protobuf message.
-fn message<M: prost::Message + Default>(family: Family, body: impl Buf) -> Result<M, Damaged> {
+fn decode_message<M: prost::Message + Default>(family: Family, body: impl Buf) -> Result<M, Damaged> {
     M::decode(body).map_err(|error| Damaged::new(family, error.to_string()))
 }
 
 /// Encodes a record's protobuf message.
-fn bytes(message: &impl prost::Message) -> Bytes {
+fn encode_message(message: &impl prost::Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
@@ -210,7 +210,7 @@ codecs! {
     Inventory: item::inventory_key, item::encode_inventory, |_, record| item::decode_inventory(record);
     Item: item::key, item::encode, |_, record| item::decode(record);
     Expiry: expiry::key, |kib| expiry::encode(*kib), |_, record| expiry::decode(record);
-    SessionDue: session::due_key, |()| session::encode_due(), |_, record| session::decode_due(record);
+    SessionDue: session::deadline_key, |()| session::encode_deadline(), |_, record| session::decode_deadline(record);
     Credentials: account::key, |all| credential::encode(all), |_, record| credential::decode(record);
     Activity: account::key, activity::encode, |_, record| activity::decode(record);
     VerificationCodes: verification::key, |all| verification::encode(all), |_, record| verification::decode(record);

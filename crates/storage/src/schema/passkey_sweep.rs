@@ -16,7 +16,7 @@ use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Credential, Family, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, account, bytes, claim, credential, message, realm, row};
+use super::{Damaged, SHARD, account, encode_message, claim, credential, decode_message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -27,7 +27,7 @@ const KEY: [u8; 5] = KIND.prefix(SHARD);
 const STEP_ROWS_MAX: usize = 256;
 
 fn read_progress(view: &dyn View) -> Result<Option<Versioned<proto::PasskeySweep>>, EngineError> {
-    row::get(view, KIND, &KEY, |record| message(FAMILY, record))
+    row::get(view, KIND, &KEY, |record| decode_message(FAMILY, record))
 }
 
 /// Whether all passkeys have been visited.
@@ -52,7 +52,7 @@ pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineE
         last_key: rows.last().map(|(key, _)| key.clone()).unwrap_or_default(),
         complete: rows.len() < STEP_ROWS_MAX,
     };
-    let mut step = row::put_if(KIND, Bytes::from_static(&KEY), expect, bytes(&sweep));
+    let mut step = row::put_if(KIND, Bytes::from_static(&KEY), expect, encode_message(&sweep));
     let mut claimed = BTreeSet::new();
     for row in rows {
         if RowKind::Credentials.has_key(&row.0) {

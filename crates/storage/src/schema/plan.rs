@@ -24,7 +24,7 @@ pub fn encode_plan(view: &RowView, plan: &Plan) -> Result<Mutation, EngineError>
         match row {
             RowKey::Claim(identifier) => {
                 let (_, newest) = view.key(row);
-                guard_claim(view, identifier, newest, *expect, &mut guards);
+                add_claim_guards(view, identifier, newest, *expect, &mut guards);
             }
             name => guards.push(row::guard(name.kind(), view.key(name).1, *expect)),
         }
@@ -104,7 +104,7 @@ fn creates_account(plan: &Plan) -> bool {
 
 /// Adds the guards (preconditions) for an identifier's claim. `newest` is the key under which the
 /// claim would be written.
-fn guard_claim(
+fn add_claim_guards(
     view: &RowView,
     identifier: &CanonicalIdentifier,
     newest: Bytes,
@@ -139,7 +139,7 @@ fn encode_row(view: &RowView, name: &RowKey, row: &Row, creation: Option<&proto:
         1 => creation.cloned(),
         _ => creations.retained_creation_record(&written.id),
     };
-    account::encode_with_creation(written, creation)
+    account::encode_with_creation_record(written, creation)
 }
 
 #[cfg(test)]
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn what_a_plan_writes_is_read_back() {
         let (engine, mut state) = bootstrapped_store();
-        let account = arbitrary::plain_account("ann");
+        let account = arbitrary::minimal_account("ann");
         let request = RequestKey {
             home: account.id.clone(),
             request: RequestId::from_parts(Millis(5), [0; 10]),
@@ -319,7 +319,7 @@ mod tests {
     fn a_retry_finds_the_account_that_it_created() {
         let (engine, mut state) = bootstrapped_store();
         state.feature_level = holdfast_types::Feature::Sequencer.level();
-        let account = arbitrary::plain_account("ann");
+        let account = arbitrary::minimal_account("ann");
         let request = RequestKey {
             home: account.id.clone(),
             request: RequestId::from_parts(Millis(5), [0; 10]),
@@ -441,7 +441,7 @@ mod tests {
     }
 
     fn create(id: &str) -> Plan {
-        let account = arbitrary::plain_account(id);
+        let account = arbitrary::minimal_account(id);
         let name = || RowKey::Account(account.id.clone());
         plan(
             vec![(name(), ExpectedRowState::Absent)],

@@ -14,7 +14,7 @@ use holdfast_machine::Write;
 use holdfast_types::{Account, AccountId, Family, RealmId, RealmNumber, RowKind, Stamp};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, bytes, ledger, message, realm_key, row};
+use super::{Damaged, SHARD, encode_message, ledger, decode_message, realm_key, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::FormerAccount;
@@ -52,7 +52,7 @@ fn key(name: &RealmId, realm: u32) -> Bytes {
 /// The write that records a realm's purge. It must be in the same mutation as the purge's entry in
 /// the erasure ledger.
 pub(super) fn write(name: &RealmId, record: &proto::PurgedRealm) -> Write {
-    row::put(REALM_KIND, key(name, record.realm), bytes(record))
+    row::put(REALM_KIND, key(name, record.realm), encode_message(record))
 }
 
 /// The purged realms that had this name, oldest first.
@@ -66,7 +66,7 @@ pub fn named(view: &dyn View, name: &RealmId) -> Result<Vec<PurgedRealm>, Engine
     let read = rows.map(|found| {
         let (key, value) = found?;
         let Versioned { value, stamp } = row::open(REALM_KIND, &key, &value, |record| {
-            message::<proto::PurgedRealm>(FAMILY, record)
+            decode_message::<proto::PurgedRealm>(FAMILY, record)
         })?;
         Ok(PurgedRealm {
             id: name.clone(),
@@ -102,7 +102,7 @@ impl PurgedRealm {
         Ok(row::put(
             ACCOUNT_KIND,
             self.account_key(account.id.as_str()),
-            bytes(&former),
+            encode_message(&former),
         ))
     }
 
@@ -121,7 +121,7 @@ impl PurgedRealm {
     pub fn account(&self, view: &dyn View, id: &AccountId) -> Result<Option<FormerAccount>, EngineError> {
         for id in std::iter::once(id.clone()).chain(id.other_spellings()) {
             let key = self.account_key(id.as_str());
-            if let Some(found) = row::get(view, ACCOUNT_KIND, &key, |record| message(FAMILY, record))? {
+            if let Some(found) = row::get(view, ACCOUNT_KIND, &key, |record| decode_message(FAMILY, record))? {
                 return Ok(Some(found.value));
             }
         }
@@ -145,7 +145,7 @@ impl PurgedRealm {
             let id = id.map_err(|error| Damaged::new(FAMILY, error.reason))?;
             Ok((
                 id,
-                row::open(ACCOUNT_KIND, &key, &value, |record| message(FAMILY, record))?.value,
+                row::open(ACCOUNT_KIND, &key, &value, |record| decode_message(FAMILY, record))?.value,
             ))
         });
         read.collect()

@@ -19,7 +19,7 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{
-    Damaged, SHARD, account, bytes, collection, consent, decode_identifier_kind, inhabited, message,
+    Damaged, SHARD, account, encode_message, collection, consent, decode_identifier_kind, inhabited, decode_message,
     retaining, row, sweep, to_array, usage,
 };
 use crate::engine::{EngineError, View};
@@ -48,7 +48,7 @@ pub fn create(view: &dyn View, realm: &mut Realm) -> Result<Mutation, EngineErro
     let (last, expect) = last_number(view)?;
     let number = last.0 + 1;
     realm.number = RealmNumber(number);
-    let record = bytes(&proto::LastRealm { number });
+    let record = encode_message(&proto::LastRealm { number });
     let mut mutation = row::put_if(
         RowKind::LastRealm,
         Bytes::from_static(&LAST_REALM_KEY),
@@ -69,7 +69,7 @@ const LAST_REALM_KEY: [u8; 5] = RowKind::LastRealm.prefix(SHARD);
 /// The highest realm number assigned so far, and the expected state of the row that stores it.
 pub fn last_number(view: &dyn View) -> Result<(RealmNumber, ExpectedRowState), EngineError> {
     let last = row::get(view, RowKind::LastRealm, &LAST_REALM_KEY, |record| {
-        message::<proto::LastRealm>(FAMILY, record)
+        decode_message::<proto::LastRealm>(FAMILY, record)
     })?;
     // Without the row, only the default realm has been created. It has the number 1.
     Ok(last.map_or((RealmNumber(1), ExpectedRowState::Absent), |row| {
@@ -162,7 +162,7 @@ pub fn encode(realm: &Realm) -> Bytes {
     // Search indexes and the rule for failed logins are stored only if they differ from these
     // defaults.
     let unset = RealmConfig::default();
-    bytes(&proto::Realm {
+    encode_message(&proto::Realm {
         id: realm.id.as_str().to_owned(),
         number: realm.number.0,
         slot_key: Bytes::copy_from_slice(&realm.slot_key),
@@ -189,7 +189,7 @@ pub fn encode(realm: &Realm) -> Bytes {
             change_retention_ms: Some(config.change_retention_ms),
             change_log_bytes_max: Some(config.change_log_bytes_max),
             displace_unverified: config.displace_unverified,
-            search: (config.search != SearchIndexes::default()).then(|| search_to_proto(&config.search)),
+            search: (config.search != SearchIndexes::default()).then(|| search_indexes_to_proto(&config.search)),
             login_failures_max: config.login_failures_max,
             login_lockout_ms: Some(config.login_lockout_ms).filter(|ms| *ms != unset.login_lockout_ms),
             quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
@@ -228,7 +228,7 @@ pub fn encode(realm: &Realm) -> Bytes {
 
 /// Decodes the record of a realm.
 pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
-    let realm: proto::Realm = message(FAMILY, record)?;
+    let realm: proto::Realm = decode_message(FAMILY, record)?;
     let config = realm
         .config
         .ok_or_else(|| Damaged::new(FAMILY, "a realm has no rules"))?;
@@ -251,7 +251,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             deletion_grace_ms: config.deletion_grace_ms,
             request_window_ms: config.request_window_ms,
             max_record_bytes: config.max_record_bytes,
-            unverified: policy_from_proto(config.unverified)?,
+            unverified: unverified_policy_from_proto(config.unverified)?,
             displace_unverified: config.displace_unverified,
             email_local_part_case_insensitive: config.email_local_part_case_insensitive,
             default_phone_region: config.default_phone_region,
@@ -259,7 +259,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             change_log_bytes_max: config.change_log_bytes_max.unwrap_or(unset.change_log_bytes_max),
             search: config
                 .search
-                .map(search_from_proto)
+                .map(search_indexes_from_proto)
                 .transpose()?
                 .unwrap_or_default(),
             login_failures_max: config.login_failures_max,
@@ -337,7 +337,7 @@ fn claim_key_from_proto(key: &proto::ClaimKey) -> Result<ClaimKey, Damaged> {
     })
 }
 
-fn search_to_proto(search: &SearchIndexes) -> proto::SearchIndexes {
+fn search_indexes_to_proto(search: &SearchIndexes) -> proto::SearchIndexes {
     proto::SearchIndexes {
         fields: search.fields.iter().map(ToString::to_string).collect(),
         ready: search.ready.iter().map(ToString::to_string).collect(),
@@ -345,7 +345,7 @@ fn search_to_proto(search: &SearchIndexes) -> proto::SearchIndexes {
     }
 }
 
-fn search_from_proto(search: proto::SearchIndexes) -> Result<SearchIndexes, Damaged> {
+fn search_indexes_from_proto(search: proto::SearchIndexes) -> Result<SearchIndexes, Damaged> {
     let fields = |names: Vec<String>| {
         let field = |name: String| {
             SearchField::named(&name)
@@ -360,7 +360,7 @@ fn search_from_proto(search: proto::SearchIndexes) -> Result<SearchIndexes, Dama
     })
 }
 
-fn policy_from_proto(number: i32) -> Result<UnverifiedPolicy, Damaged> {
+fn unverified_policy_from_proto(number: i32) -> Result<UnverifiedPolicy, Damaged> {
     match proto::UnverifiedPolicy::try_from(number) {
         Ok(proto::UnverifiedPolicy::LookupAndHold) => Ok(UnverifiedPolicy::LookupAndHold),
         Ok(proto::UnverifiedPolicy::HoldOnly) => Ok(UnverifiedPolicy::HoldOnly),

@@ -158,7 +158,7 @@ pub fn step(
             continue;
         };
         if let Some(remains) = remains.as_ref().filter(|_| family == Family::Account) {
-            let account = account::read(account::decode_key(&key)?.id, &key, &value)?;
+            let account = account::decode_stored_row(account::decode_key(&key)?.id, &key, &value)?;
             step.writes
                 .push(remains.write_former_account(view, &account.value)?);
         }

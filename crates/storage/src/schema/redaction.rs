@@ -18,7 +18,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{RowView, SHARD, bytes, due, ledger, message, realm, row};
+use super::{RowView, SHARD, encode_message, due, ledger, decode_message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -84,10 +84,10 @@ pub fn redact_new_records(
 ) -> Result<(Bytes, Vec<Guard>), EngineError> {
     let stages = ledger::stages(&**view)?;
     let (begun, guards) = (stages.value.begun, stages.mutation().guards);
-    let mut decoded = message::<proto::AuditRecords>(RowKind::Audit.family(), records.clone())?;
+    let mut decoded = decode_message::<proto::AuditRecords>(RowKind::Audit.family(), records.clone())?;
     let changes = begun > 0
         && Redactor::of(view, Some(begun))?.redact(&mut decoded, kind == AuditKind::CredentialRead)?;
-    Ok((if changes { bytes(&decoded) } else { records.clone() }, guards))
+    Ok((if changes { encode_message(&decoded) } else { records.clone() }, guards))
 }
 
 /// Whether rows of purged realms, or items of purged accounts, still await deletion. Only erasures
@@ -168,7 +168,7 @@ impl Redactor {
     fn redact_change(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Change;
         let mut found = row::open(KIND, key, value, |record| {
-            message::<proto::ChangeEvent>(KIND.family(), record)
+            decode_message::<proto::ChangeEvent>(KIND.family(), record)
         })?;
         let event = &mut found.value;
         let reason = event
@@ -180,18 +180,18 @@ impl Redactor {
         let rows = self.realms.get(&RealmNumber(event.realm));
         let is_realms = rows.is_some() && event.account == AccountId::realm().as_str();
         let changes = has_text && !is_realms && self.is_erased(rows, &event.account, false)?;
-        Ok(changes.then(|| found.map(|event| bytes(&event))))
+        Ok(changes.then(|| found.map(|event| encode_message(&event))))
     }
 
     /// The redacted record of an audit log row, or `None` if it needs no redaction.
     fn redact_audit(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Audit;
         let mut found = row::open(KIND, key, value, |record| {
-            message::<proto::AuditRecords>(KIND.family(), record)
+            decode_message::<proto::AuditRecords>(KIND.family(), record)
         })?;
         let is_read = key.get(KIND.prefix(SHARD).len()) == Some(&(AuditKind::CredentialRead as u8));
         let changes = self.redact(&mut found.value, is_read)?;
-        Ok(changes.then(|| found.map(|records| bytes(&records))))
+        Ok(changes.then(|| found.map(|records| encode_message(&records))))
     }
 
     /// Redacts the audit records about erased people, and returns whether any changed. The entries

@@ -12,7 +12,7 @@ use holdfast_types::{
     AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
 };
 
-use super::{Damaged, account, bytes, decode_identifier_kind, merge, message, to_array};
+use super::{Damaged, account, encode_message, decode_identifier_kind, merge, decode_message, to_array};
 use crate::proto;
 use crate::proto::item_refused::Obstacle;
 
@@ -43,7 +43,7 @@ pub(super) fn caller_hash(realm: &Realm, caller: &Caller) -> [u8; 8] {
 /// Encodes the record of a request.
 pub fn encode(record: &RequestRecord) -> Bytes {
     use proto::request_record::Outcome as Kind;
-    bytes(&proto::RequestRecord {
+    encode_message(&proto::RequestRecord {
         digest: Bytes::copy_from_slice(&record.digest),
         outcome: Some(match &record.outcome {
             Outcome::Done {
@@ -91,7 +91,7 @@ pub fn encode(record: &RequestRecord) -> Bytes {
 /// Decodes the record of a request.
 pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
     use proto::request_record::Outcome as Kind;
-    let record: proto::RequestRecord = message(FAMILY, record)?;
+    let record: proto::RequestRecord = decode_message(FAMILY, record)?;
     let outcome = record
         .outcome
         .ok_or_else(|| Damaged::new(FAMILY, "its outcome has an unknown kind"))?;

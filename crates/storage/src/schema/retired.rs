@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use holdfast_types::{AccountId, Family, Realm, RetiredSecret, RowKind};
 
-use super::{Damaged, bytes, credential, message, to_array};
+use super::{Damaged, encode_message, credential, decode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Retired;
@@ -22,14 +22,14 @@ pub fn encode(secrets: &[RetiredSecret]) -> Bytes {
         fingerprint: Bytes::copy_from_slice(&secret.fingerprint),
         used: secret.used,
     });
-    bytes(&proto::RetiredSecrets {
+    encode_message(&proto::RetiredSecrets {
         secrets: secrets.collect(),
     })
 }
 
 /// Decodes the retired secrets of an account.
 pub fn decode(record: Bytes) -> Result<Vec<RetiredSecret>, Damaged> {
-    let row: proto::RetiredSecrets = message(FAMILY, record)?;
+    let row: proto::RetiredSecrets = decode_message(FAMILY, record)?;
     let secret = |secret: proto::RetiredSecret| {
         Ok(RetiredSecret {
             fingerprint: to_array(FAMILY, "the fingerprint of a secret", &secret.fingerprint)?,

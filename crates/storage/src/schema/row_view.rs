@@ -12,7 +12,7 @@ use holdfast_types::{Account, AccountId, CanonicalIdentifier, Family, Realm};
 use parking_lot::Mutex;
 
 use super::account::{AccountDecodeLevel, AccountHeader};
-use super::creation::CreationRecords;
+use super::creation::CreationRecordContext;
 use super::{account, claim, clock, decode, inhabited, key, row};
 use crate::engine::{EngineError, View};
 use crate::reading::INITIAL_ROWS_CAPACITY;
@@ -32,7 +32,7 @@ pub struct RowView {
     keys: Option<Mutex<KeyCache>>,
     /// The state for idempotency records that are embedded in account rows. It is set only if this
     /// view evaluates a write request.
-    creations: Option<CreationRecords>,
+    creations: Option<CreationRecordContext>,
     /// The cluster's feature level. It is set only if this view evaluates a write request.
     feature_level: u32,
     /// The keyring that decrypts sealed rows.
@@ -80,7 +80,7 @@ impl RowView {
     pub fn for_write_evaluation(self, state: &State, unconfirmed_ms: u64) -> Self {
         RowView {
             keys: Some(Mutex::new(Vec::with_capacity(INITIAL_ROWS_CAPACITY))),
-            creations: Some(CreationRecords::new(state, self.realm(), unconfirmed_ms)),
+            creations: Some(CreationRecordContext::new(state, self.realm(), unconfirmed_ms)),
             feature_level: state.feature_level,
             detail: AccountDecodeLevel::Whole,
             ..self
@@ -178,7 +178,7 @@ impl RowView {
         // bucket.
         if let Some(creations) = &self.creations
             && let Some(account) = self.read_account_header(&request.home)?
-            && let Some(record) = creations.embedded_record(request, &key, account)?
+            && let Some(record) = creations.embedded_request_record(request, &key, account)?
         {
             return Ok(Some(record.map(Row::Request)));
         }
@@ -187,7 +187,7 @@ impl RowView {
 
     /// The state for idempotency records that are embedded in account rows. `None` unless this view
     /// evaluates a write request.
-    pub(super) fn creation_records(&self) -> Option<&CreationRecords> {
+    pub(super) fn creation_records(&self) -> Option<&CreationRecordContext> {
         self.creations.as_ref()
     }
 
@@ -216,7 +216,7 @@ impl RowView {
         Ok(account)
     }
 
-    fn account_with_detail(
+    fn account_at_decode_level(
         &self,
         id: &AccountId,
         detail: AccountDecodeLevel,
@@ -249,7 +249,7 @@ impl RowView {
         let values = self.view.multi_get(Family::Account, &keys)?;
         let read = |((id, key), value): ((&AccountId, &[u8]), Option<Bytes>)| {
             Ok(value
-                .map(|value| account::read(id.clone(), key, &value))
+                .map(|value| account::decode_stored_row(id.clone(), key, &value))
                 .transpose()?)
         };
         ids.iter().zip(keys).zip(values).map(read).collect()
@@ -276,11 +276,11 @@ impl accounts::View for RowView {
     }
 
     fn account(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        self.account_with_detail(id, self.detail)
+        self.account_at_decode_level(id, self.detail)
     }
 
     fn account_header(&self, id: &AccountId) -> Result<Option<Versioned<Account>>, EngineError> {
-        self.account_with_detail(id, AccountDecodeLevel::StateOnly)
+        self.account_at_decode_level(id, AccountDecodeLevel::StateOnly)
     }
 
     fn has_account(&self, id: &AccountId) -> Result<bool, EngineError> {

@@ -15,7 +15,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, bytes, message, to_array};
+use super::{Damaged, SHARD, encode_message, decode_message, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -96,7 +96,7 @@ pub(super) fn fill_session_data(
 }
 
 /// The key of the row that schedules a session's expiry.
-pub fn due_key(realm: &Realm, due: &SessionDueKey) -> Bytes {
+pub fn deadline_key(realm: &Realm, due: &SessionDueKey) -> Bytes {
     let ItemKey { account, place } = &due.item;
     let parts: [&[u8]; 8] = [
         &PREFIX,
@@ -127,13 +127,13 @@ fn decode_due_key(key: &[u8]) -> Option<(RealmNumber, SessionDueKey)> {
 }
 
 /// Encodes the record of a deadline.
-pub fn encode_due() -> Bytes {
-    bytes(&proto::SessionDue {})
+pub fn encode_deadline() -> Bytes {
+    encode_message(&proto::SessionDue {})
 }
 
 /// Decodes the record of a deadline.
-pub fn decode_due(record: Bytes) -> Result<(), Damaged> {
-    message::<proto::SessionDue>(FAMILY, record).map(drop)
+pub fn decode_deadline(record: Bytes) -> Result<(), Damaged> {
+    decode_message::<proto::SessionDue>(FAMILY, record).map(drop)
 }
 
 /// A stored deadline of a session.
@@ -190,7 +190,7 @@ mod tests {
             due: Some(Millis(3)),
         };
         assert_eq!(
-            hex(&bytes(&to_proto(session))),
+            hex(&encode_message(&to_proto(session))),
             "0a0c010101010101010101010101110200000000000000180020012803"
         );
         for idle in [IdleTimeout::Never, IdleTimeout::OfCollection, IdleTimeout::Own(1)] {
@@ -201,7 +201,7 @@ mod tests {
             deadline: Millis(3),
             item,
         };
-        let key = due_key(&realm, &due);
+        let key = deadline_key(&realm, &due);
         assert_eq!(hex(&key), "ff00000000000000070000000000000003616e6e2f732f6b2f31");
         assert_eq!(decode_due_key(&key), Some((realm.number, due)));
     }

@@ -19,7 +19,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation, Write};
 use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
-use super::{Damaged, SHARD, account, bytes, indexed, message, realm, row};
+use super::{Damaged, SHARD, account, encode_message, indexed, decode_message, realm, row};
 use crate::engine::{EngineError, NonBlockingRead, View};
 use crate::proto;
 
@@ -45,14 +45,14 @@ pub fn key(realm: RealmNumber) -> Bytes {
 
 /// Encodes the last account visited.
 pub fn encode(last: &AccountId) -> Bytes {
-    bytes(&proto::IndexSweep {
+    encode_message(&proto::IndexSweep {
         last_account: last.as_str().to_owned(),
     })
 }
 
 /// Decodes the last account visited.
 pub fn decode(record: Bytes) -> Result<AccountId, Damaged> {
-    let sweep: proto::IndexSweep = message(FAMILY, record)?;
+    let sweep: proto::IndexSweep = decode_message(FAMILY, record)?;
     AccountId::new(sweep.last_account).map_err(|error| Damaged::new(FAMILY, error.reason))
 }
 
@@ -183,7 +183,7 @@ pub fn step(
         let Some(stored) = view.get(Family::Account, &key)? else {
             continue;
         };
-        let found = account::read(id.clone(), &key, &stored)?;
+        let found = account::decode_stored_row(id.clone(), &key, &stored)?;
         let changes = indexed::changes(view, &realm.value, id, Some(&found.value))?;
         if !changes.writes.is_empty() {
             let unchanged = row::guard(RowKind::Account, key, ExpectedRowState::Stamp(found.stamp));

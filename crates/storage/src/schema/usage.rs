@@ -13,16 +13,16 @@ use holdfast_machine::{ExpectedRowState, Mutation, Write};
 use holdfast_types::{Family, RealmNumber, RowKind, Usage, UsageOwner};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, bytes, message, row};
+use super::{Damaged, SHARD, encode_message, decode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Usage;
 const FAMILY: Family = KIND.family();
 const PREFIX: [u8; 5] = KIND.prefix(SHARD);
-const BASE_PART: &[u8] = b"b";
+const BASE_USAGE_KEY_TAG: &[u8] = b"b";
 
-fn part_key(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
+fn usage_row_key(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
     [&PREFIX[..], &realm.0.to_be_bytes(), part, name.as_bytes()]
         .concat()
         .into()
@@ -31,8 +31,8 @@ fn part_key(realm: RealmNumber, part: &[u8], name: &str) -> Bytes {
 /// The key of the row that sums the storage usage added by a realm or a caller.
 pub fn key(realm: RealmNumber, payer: &UsageOwner) -> Bytes {
     match payer {
-        UsageOwner::Realm => part_key(realm, b"r", ""),
-        UsageOwner::Caller(name) => part_key(realm, b"c", name),
+        UsageOwner::Realm => usage_row_key(realm, b"r", ""),
+        UsageOwner::Caller(name) => usage_row_key(realm, b"c", name),
     }
 }
 
@@ -62,7 +62,7 @@ pub fn write(realm: RealmNumber, payer: &UsageOwner, sum: Usage) -> Write {
 /// The realm's base usage: what it stored before usage tracking began. `None` if that is not known
 /// yet.
 pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, EngineError> {
-    read_usage(view, &part_key(realm, BASE_PART, ""))
+    read_usage(view, &usage_row_key(realm, BASE_USAGE_KEY_TAG, ""))
 }
 
 /// The mutation that stores the realm's usage from before tracking began, unless it is stored
@@ -70,7 +70,7 @@ pub fn base(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, Engine
 pub fn set_base_usage(realm: RealmNumber, base: Usage) -> Mutation {
     row::put_if(
         KIND,
-        part_key(realm, BASE_PART, ""),
+        usage_row_key(realm, BASE_USAGE_KEY_TAG, ""),
         ExpectedRowState::Absent,
         encode(base),
     )
@@ -84,7 +84,7 @@ pub fn of_realm(view: &dyn View, realm: RealmNumber) -> Result<Option<Usage>, En
 
 /// The usage of a realm's callers, by name.
 pub fn usage_by_caller(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<String, Usage>, EngineError> {
-    let (from, end) = (part_key(realm, b"c", ""), part_key(realm, b"d", ""));
+    let (from, end) = (usage_row_key(realm, b"c", ""), usage_row_key(realm, b"d", ""));
     let name_at = from.len();
     let rows = Cursor::new(view, FAMILY, Bound::Included(from), Bound::Excluded(end));
     let read = rows.map(|found| {
@@ -101,7 +101,7 @@ pub fn usage_by_caller(view: &dyn View, realm: RealmNumber) -> Result<BTreeMap<S
 /// succeed in a busy realm.
 pub(super) fn adjust_usage(view: &dyn View, realm: RealmNumber, by: Usage) -> Result<Mutation, EngineError> {
     let key = match base(view, realm)? {
-        Some(_) => part_key(realm, BASE_PART, ""),
+        Some(_) => usage_row_key(realm, BASE_USAGE_KEY_TAG, ""),
         None => key(realm, &UsageOwner::Realm),
     };
     let stored = row::get(view, KIND, &key, decode)?;
@@ -136,7 +136,7 @@ pub(super) fn reset_item_usage(view: &dyn View, key: &Bytes) -> Result<Mutation,
 }
 
 fn encode(usage: Usage) -> Bytes {
-    bytes(&proto::Usage {
+    encode_message(&proto::Usage {
         accounts: usage.accounts,
         held_accounts: usage.held_accounts,
         account_bytes: usage.account_bytes,
@@ -146,7 +146,7 @@ fn encode(usage: Usage) -> Bytes {
 }
 
 fn decode(record: Bytes) -> Result<Usage, Damaged> {
-    let usage: proto::Usage = message(FAMILY, record)?;
+    let usage: proto::Usage = decode_message(FAMILY, record)?;
     Ok(Usage {
         accounts: usage.accounts,
         held_accounts: usage.held_accounts,

@@ -5,7 +5,7 @@ use holdfast_types::{
     AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, VerificationCode,
 };
 
-use super::{Damaged, bytes, credential, decode_identifier_kind, message, to_array};
+use super::{Damaged, encode_message, credential, decode_identifier_kind, decode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::VerificationCodes;
@@ -43,14 +43,14 @@ pub fn encode(codes: &[VerificationCode]) -> Bytes {
                 .map_or_else(Bytes::new, |hash| hash.to_vec().into()),
         }),
     };
-    bytes(&proto::VerificationCodes {
+    encode_message(&proto::VerificationCodes {
         codes: codes.iter().map(code).collect(),
     })
 }
 
 /// Decodes the verification codes of an account.
 pub fn decode(record: Bytes) -> Result<Vec<VerificationCode>, Damaged> {
-    let row: proto::VerificationCodes = message(FAMILY, record)?;
+    let row: proto::VerificationCodes = decode_message(FAMILY, record)?;
     row.codes.into_iter().map(from_proto).collect()
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use prost_reflect::{DescriptorPool, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 
-use super::text::{self, comment_paragraphs, table_cell};
-use crate::schema::{OUTPUT_ONLY, REQUIRED, has_behavior};
+use super::text::{self, comment_paragraphs, comment_table_cell};
+use crate::schema::{BEHAVIOR_OUTPUT_ONLY, BEHAVIOR_REQUIRED, has_behavior};
 
 const PACKAGE_PREFIX: &str = "holdfast.v1.";
 
@@ -23,8 +23,8 @@ pub(super) fn types_page(api: &DescriptorPool) -> String {
     let mut sections = BTreeMap::new();
     for service in api.services() {
         for method in service.methods() {
-            collect_sections(&method.input(), &mut sections);
-            collect_sections(&method.output(), &mut sections);
+            collect_nested_type_sections(&method.input(), &mut sections);
+            collect_nested_type_sections(&method.output(), &mut sections);
         }
     }
     let mut page = PAGE_INTRO.to_owned();
@@ -35,13 +35,13 @@ pub(super) fn types_page(api: &DescriptorPool) -> String {
 }
 
 /// Adds a section for each type that is nested in this message.
-fn collect_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String, String>) {
+fn collect_nested_type_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String, String>) {
     for field in message.fields() {
         let kind = value_kind(&field);
         let Some(name) = short_type_name(&kind) else {
             continue;
         };
-        if sections.contains_key(&name) || external_link(&kind, &name).is_some() {
+        if sections.contains_key(&name) || link_to_other_page(&kind, &name).is_some() {
             continue;
         }
         if let Some(choices) = kind.as_enum() {
@@ -49,7 +49,7 @@ fn collect_sections(message: &MessageDescriptor, sections: &mut BTreeMap<String,
         } else if let Some(inner) = kind.as_message() {
             let about = comment_paragraphs(&inner.parent_file(), inner.path());
             sections.insert(name, format!("{about}\n\n{}", fields_table(inner)));
-            collect_sections(inner, sections);
+            collect_nested_type_sections(inner, sections);
         }
     }
 }
@@ -59,7 +59,7 @@ fn enum_section(choices: &EnumDescriptor) -> String {
     let about = comment_paragraphs(&file, choices.path());
     let mut section = format!("{about}\n\n| value | meaning |\n|---|---|\n");
     for value in choices.values() {
-        section += &format!("| `{}` | {} |\n", value.name(), table_cell(&file, value.path()));
+        section += &format!("| `{}` | {} |\n", value.name(), comment_table_cell(&file, value.path()));
     }
     section
 }
@@ -72,14 +72,14 @@ pub(super) fn fields_table(message: &MessageDescriptor) -> String {
     let file = message.parent_file();
     let mut table = "| field | type | meaning |\n|---|---|---|\n".to_owned();
     for field in message.fields() {
-        let behavior = if has_behavior(&field, REQUIRED) {
+        let behavior = if has_behavior(&field, BEHAVIOR_REQUIRED) {
             ", required"
-        } else if has_behavior(&field, OUTPUT_ONLY) {
+        } else if has_behavior(&field, BEHAVIOR_OUTPUT_ONLY) {
             ", output only"
         } else {
             ""
         };
-        let (name, meaning) = (field.name(), table_cell(&file, field.path()));
+        let (name, meaning) = (field.name(), comment_table_cell(&file, field.path()));
         table += &format!("| `{name}` | {}{behavior} | {meaning} |\n", type_cell(&field));
     }
     // The compiler turns each `optional` field into a oneof with a single field.
@@ -95,7 +95,7 @@ fn type_cell(field: &FieldDescriptor) -> String {
     let kind = value_kind(field);
     let name = match (short_type_name(&kind), &kind) {
         (Some(name), _) => {
-            external_link(&kind, &name).unwrap_or_else(|| text::heading_link(&name, "types.md"))
+            link_to_other_page(&kind, &name).unwrap_or_else(|| text::heading_link(&name, "types.md"))
         }
         (None, Kind::Message(known)) => known.name().to_owned(),
         (None, scalar) => format!("{scalar:?}"),
@@ -128,7 +128,7 @@ fn short_type_name(kind: &Kind) -> Option<String> {
 }
 
 /// A link to a type that is documented outside `types.md`, such as a request inside a batch.
-fn external_link(kind: &Kind, name: &str) -> Option<String> {
+fn link_to_other_page(kind: &Kind, name: &str) -> Option<String> {
     if let Some((_, page)) = ENUMS_WITH_OWN_PAGE.iter().find(|(known, _)| *known == name) {
         return Some(format!("[{name}]({page})"));
     }

@@ -23,7 +23,7 @@ it ends. The metric `holdfast_alarms` has the name in its label `kind`. [Monitor
 
 /// The reference page that lists all error reasons.
 pub(super) fn reasons_page(api: &DescriptorPool) -> Result<String, String> {
-    let reasons = value_sections(&find_enum(api, "Reason")?, "REASON_", advice::REASON_ADVICE)?;
+    let reasons = enum_value_sections(&find_enum(api, "Reason")?, "REASON_", advice::REASON_ADVICE)?;
     let outcome = find_enum(api, "Outcome")?;
     let file = outcome.parent_file();
     let about = comment_paragraphs(&file, outcome.path());
@@ -37,7 +37,7 @@ pub(super) fn reasons_page(api: &DescriptorPool) -> Result<String, String> {
 
 /// The reference page that lists all alarms.
 pub(super) fn alarms_page(api: &DescriptorPool) -> Result<String, String> {
-    let alarms = value_sections(&find_enum(api, "AlarmKind")?, "ALARM_KIND_", advice::ALARM_ADVICE)?;
+    let alarms = enum_value_sections(&find_enum(api, "AlarmKind")?, "ALARM_KIND_", advice::ALARM_ADVICE)?;
     Ok(format!("{ALARMS_INTRO}{alarms}"))
 }
 
@@ -48,7 +48,7 @@ fn find_enum(api: &DescriptorPool, name: &str) -> Result<EnumDescriptor, String>
 
 /// A sorted list of links, and a section for each value. The sections keep the order of the
 /// protocol file, because some comments refer to the one above.
-fn value_sections(choices: &EnumDescriptor, prefix: &str, advice: &[(&str, &str)]) -> Result<String, String> {
+fn enum_value_sections(choices: &EnumDescriptor, prefix: &str, advice: &[(&str, &str)]) -> Result<String, String> {
     const ADVICE_FILE: &str = "crates/protocol/openapi/src/reference/advice.rs";
     let is_unknown = |name: &str| choices.get_value_by_name(&format!("{prefix}{name}")).is_none();
     if let Some((name, _)) = advice.iter().find(|(name, _)| is_unknown(name)) {
@@ -83,9 +83,9 @@ mod tests {
     fn advice_that_is_missing_or_left_over_is_an_error() {
         let api = crate::compile_api(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../proto")).unwrap();
         let alarms = find_enum(&api, "AlarmKind").unwrap();
-        let missing = value_sections(&alarms, "ALARM_KIND_", &advice::ALARM_ADVICE[1..]).unwrap_err();
+        let missing = enum_value_sections(&alarms, "ALARM_KIND_", &advice::ALARM_ADVICE[1..]).unwrap_err();
         assert!(missing.contains("ALARM_KIND_DISK_FULL"), "{missing}");
-        let left_over = value_sections(&alarms, "ALARM_KIND_", &[("GONE", "Nothing.")]).unwrap_err();
+        let left_over = enum_value_sections(&alarms, "ALARM_KIND_", &[("GONE", "Nothing.")]).unwrap_err();
         assert!(left_over.contains("GONE"), "{left_over}");
     }
 }

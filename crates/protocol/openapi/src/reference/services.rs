@@ -80,7 +80,7 @@ fn method_section(method: &MethodDescriptor, declared: &Method) -> String {
     let mut section = format!(
         "\n## {}\n\n{about}\n\n{}",
         method.name(),
-        describe_rules(declared)
+        method_rules_list(declared)
     );
     for (title, message, is_stream) in [
         ("Request", method.input(), method.is_client_streaming()),
@@ -94,7 +94,7 @@ fn method_section(method: &MethodDescriptor, declared: &Method) -> String {
 }
 
 /// Renders the method's `method_rules` option as a Markdown list.
-fn describe_rules(method: &Method) -> String {
+fn method_rules_list(method: &Method) -> String {
     let roles = if method.callers == Callers::All {
         "none needed".to_owned()
     } else {

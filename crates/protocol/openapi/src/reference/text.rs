@@ -10,7 +10,7 @@ pub(super) fn comment_paragraphs(file: &FileDescriptor, path: &[i32]) -> String 
 }
 
 /// The comment above a definition, on one line for a table cell.
-pub(super) fn table_cell(file: &FileDescriptor, path: &[i32]) -> String {
+pub(super) fn comment_table_cell(file: &FileDescriptor, path: &[i32]) -> String {
     let text = comment_paragraphs(file, path);
     text.replace('|', "\\|").replace('\n', "<br>")
 }

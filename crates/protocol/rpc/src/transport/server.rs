@@ -17,7 +17,7 @@ use crate::codegen::{BoxMessageStream, RequestExt, Service};
 use crate::connection::{Connection, KeepAlive, Side};
 use crate::network::{self, MessageKind};
 use crate::pipe::{
-    Call, RequestBody, ResponseFrame, await_arrival, server_request, transmitted_response, transmitted_status,
+    Call, RequestBody, ResponseFrame, await_arrival, request_as_received, transmitted_response, transmitted_status,
 };
 use crate::{Request, Response, Status};
 
@@ -245,7 +245,7 @@ impl RunningServer {
             })
             .boxed(),
         };
-        let mut request = server_request(metadata, messages);
+        let mut request = request_as_received(metadata, messages);
         // Any client address will do, because no handler uses it.
         let client = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
         request.set_tcp_connect_info(self.address, client);
@@ -258,7 +258,7 @@ impl RunningServer {
             Some(handling) => handling.await,
             None => Err(Status::unimplemented(format!("unknown service {name}"))),
         };
-        let say = |said| network::notify_listener(connection.server, connection.client, &path, said);
+        let say = |said| network::notify_message_listener(connection.server, connection.client, &path, said);
         // If the caller has gone, the response is dropped.
         let _ = match response {
             Err(status) => {

@@ -8,7 +8,7 @@ use holdfast_types::{
 };
 
 use super::accounts::realm_name;
-use super::check::{Check, shown};
+use super::check::{Check, sanitize_for_error};
 use super::reads::{Freshness, read_freshness};
 use super::time;
 use crate::v1;
@@ -49,7 +49,7 @@ pub fn update_access(message: v1::UpdateAccessRequest) -> Result<UpdateAccess, R
     let mut rules = BTreeMap::new();
     for (at, rule) in message.rules.into_iter().enumerate() {
         let field = format!("rules[{at}]");
-        check_rule_caller(&mut check, &format!("{field}.caller"), &rule.caller);
+        check_caller_name_or_pattern(&mut check, &format!("{field}.caller"), &rule.caller);
         let roles = match rule.roles == [i32::from(v1::Role::None)] {
             true => BTreeSet::from([Role::None]),
             false => read_roles(&mut check, &format!("{field}.roles"), &rule.caller, &rule.roles),
@@ -89,7 +89,7 @@ fn read_realm_rules(check: &mut Check, messages: Vec<v1::RealmRule>) -> RealmRol
     let mut rules = RealmRoles::new();
     for (at, rule) in messages.into_iter().enumerate() {
         let field = format!("realm_rules[{at}]");
-        check_rule_caller(check, &format!("{field}.caller"), &rule.caller);
+        check_caller_name_or_pattern(check, &format!("{field}.caller"), &rule.caller);
         let roles = read_roles(check, &format!("{field}.roles"), &rule.caller, &rule.roles);
         if let Some(realm) = check.realm_name(&format!("{field}.realm"), &rule.realm)
             && rules
@@ -147,7 +147,7 @@ pub fn stop_caller(message: v1::StopCallerRequest) -> Result<v1::StopCallerReque
 
 /// Checks the caller name or pattern in a rule. It rejects names that no certificate can have,
 /// because such a rule would have no effect.
-fn check_rule_caller(check: &mut Check, field: &str, name: &str) {
+fn check_caller_name_or_pattern(check: &mut Check, field: &str, name: &str) {
     let pattern = name.strip_prefix(CALLER_PATTERN_PREFIX);
     match pattern.map(CallerPattern::parse) {
         Some(Err(why)) => check.wrong(field, why),
@@ -176,7 +176,7 @@ pub(super) fn check_caller(check: &mut Check, field: &str, name: &str) {
         let why = "is not from a certificate, so any client can use it; `*` is the rule for such callers";
         check.wrong(field, why);
     } else if is_host && name.bytes().any(|b| b.is_ascii_uppercase()) {
-        let lower = shown(&name.to_ascii_lowercase());
+        let lower = sanitize_for_error(&name.to_ascii_lowercase());
         check.wrong(field, format!("must be in lower case, as in `{lower}`"));
     }
 }

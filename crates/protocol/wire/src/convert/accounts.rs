@@ -12,7 +12,7 @@ use holdfast_types::{
     IdentifierKind, Millis, RealmId, Rejection, Verification,
 };
 
-use super::check::{Check, entry};
+use super::check::{Check, map_entry_path};
 use super::lifecycle::{
     legal_hold_to_message, read_legal_holds, read_merge, read_restriction, read_restriction_terms,
     restriction_to_message,
@@ -43,7 +43,7 @@ pub fn state(state: AccountState) -> v1::AccountState {
 }
 
 /// Converts an identifier kind to its protobuf enum.
-pub fn kind(kind: IdentifierKind) -> v1::IdentifierKind {
+pub fn identifier_kind_to_message(kind: IdentifierKind) -> v1::IdentifierKind {
     match kind {
         IdentifierKind::Email => v1::IdentifierKind::Email,
         IdentifierKind::Phone => v1::IdentifierKind::Phone,
@@ -117,7 +117,7 @@ pub fn identifier_to_message(identifier: Identifier) -> v1::Identifier {
         },
     };
     v1::Identifier {
-        kind: kind(identifier.canonical.kind).into(),
+        kind: identifier_kind_to_message(identifier.canonical.kind).into(),
         issuer: identifier.canonical.issuer,
         value: identifier.value,
         canonical_value: identifier.canonical.text,
@@ -220,7 +220,7 @@ fn read_attributes(
 ) -> BTreeMap<String, Attribute> {
     let mut attributes = BTreeMap::new();
     for (name, attribute) in messages {
-        let path = entry("attributes", &name);
+        let path = map_entry_path("attributes", &name);
         let update_time = read_required_time(check, &format!("{path}.update_time"), attribute.update_time);
         let new = read_new_attribute(check, || path, attribute);
         if let Some((new, update_time)) = new.zip(update_time) {
@@ -269,7 +269,7 @@ pub(super) fn read_required_time(
     timestamp: Option<prost_types::Timestamp>,
 ) -> Option<Millis> {
     let timestamp = check.required(field, timestamp)?;
-    time::millis(check, field, timestamp)
+    time::read_timestamp_ms(check, field, timestamp)
 }
 
 /// Reads a new account from CreateAccount or ImportAccounts. Output-only fields are ignored, except
@@ -351,7 +351,7 @@ fn read_verification(
     match v1::VerificationState::try_from(message.state) {
         Ok(v1::VerificationState::Verified) => {
             let time = match message.verify_time {
-                Some(timestamp) => Some(time::millis(check, &format!("{path}.verify_time"), timestamp)?),
+                Some(timestamp) => Some(time::read_timestamp_ms(check, &format!("{path}.verify_time"), timestamp)?),
                 None => None,
             };
             Some(NewVerification::Verified {
@@ -431,7 +431,7 @@ pub(super) fn read_new_attributes(
     attributes
         .into_iter()
         .filter_map(|(name, attribute)| {
-            let new = read_new_attribute(check, || entry(&path.to_string(), &name), attribute)?;
+            let new = read_new_attribute(check, || map_entry_path(&path.to_string(), &name), attribute)?;
             Some((name, new))
         })
         .collect()
@@ -455,7 +455,7 @@ fn read_new_attribute(
         Value::BytesValue(bytes) => AttributeValue::Bytes(bytes.to_vec()),
         Value::TimestampValue(timestamp) => {
             let (seconds, nanos) =
-                time::read_exact_time(check, &format!("{}.timestamp_value", path()), timestamp)?;
+                time::read_seconds_and_nanos(check, &format!("{}.timestamp_value", path()), timestamp)?;
             AttributeValue::Timestamp(seconds, nanos)
         }
         Value::StringListValue(list) => AttributeValue::Strings(list.values),

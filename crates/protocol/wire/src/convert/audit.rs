@@ -127,9 +127,9 @@ pub fn list_audit_records(message: v1::ListAuditRecordsRequest) -> Result<ListAu
         account = account_name(&realm, &id);
     }
     let since = message.start_time;
-    let since = since.and_then(|since| time::millis(&mut check, "start_time", since));
+    let since = since.and_then(|since| time::read_timestamp_ms(&mut check, "start_time", since));
     let until = message.end_time;
-    let until = until.and_then(|until| time::millis(&mut check, "end_time", until));
+    let until = until.and_then(|until| time::read_timestamp_ms(&mut check, "end_time", until));
     let filter = Filter {
         kinds,
         caller: message.caller,

@@ -152,7 +152,7 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
     let realm = check.realm_name("parent", &message.parent);
     let (kinds, fields) = (
         read_kinds(&mut check, &message.kinds),
-        read_fields(&mut check, message.fields),
+        read_field_filter(&mut check, message.fields),
     );
     let names_items =
         kinds.contains(&ChangeKind::ItemsChanged) || fields.iter().any(|field| field.starts_with("items"));
@@ -165,7 +165,7 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
             states => accounts::read_states(&mut check, "states", states),
         },
     };
-    let start = read_start(&mut check, &filter, message.start);
+    let start = read_stream_start(&mut check, &filter, message.start);
     let consumer = message.consumer;
     if !consumer.is_empty() && !is_consumer_name(&consumer) {
         check.wrong(
@@ -196,7 +196,7 @@ pub(super) fn is_consumer_name(name: &str) -> bool {
     (1..=63).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
-fn read_start(
+fn read_stream_start(
     check: &mut Check,
     filter: &Filter,
     start: Option<v1::watch_accounts_request::Start>,
@@ -212,7 +212,7 @@ fn read_start(
             .map(Start::Token)
             .map_err(|wrong| check.wrong(TOKEN_FIELD, wrong.to_string()))
             .ok(),
-        Some(Asked::StartTime(time)) => time::millis(check, "start_time", time).map(Start::Time),
+        Some(Asked::StartTime(time)) => time::read_timestamp_ms(check, "start_time", time).map(Start::Time),
         Some(Asked::Snapshot(_)) => Some(Start::Snapshot),
     }
 }
@@ -247,7 +247,7 @@ fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
     read
 }
 
-fn read_fields(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
+fn read_field_filter(check: &mut Check, fields: Vec<String>) -> BTreeSet<String> {
     if fields.len() > FILTER_FIELDS_MAX {
         check.wrong("fields", format!("must have at most {FILTER_FIELDS_MAX} names"));
         return BTreeSet::new();
@@ -295,7 +295,7 @@ pub struct ListAccountChanges {
 pub fn list_account_changes(message: v1::ListAccountChangesRequest) -> Result<ListAccountChanges, Rejection> {
     let mut check = Check::new();
     let named = match message.of_items {
-        true => check.owner_name("name", &message.name),
+        true => check.item_owner_name("name", &message.name),
         false => check.account_name("name", &message.name),
     };
     let page_size = read_page_size(&mut check, message.page_size);
@@ -346,7 +346,7 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
         caller: change
             .caller
             .map_or_else(String::new, |caller| caller.as_str().to_owned()),
-        identifier_kinds: kinds.map(|kind| accounts::kind(kind).into()).collect(),
+        identifier_kinds: kinds.map(|kind| accounts::identifier_kind_to_message(kind).into()).collect(),
         context: Some(v1::RequestContext {
             actor: change.actor.actor,
             reason: change.actor.reason,

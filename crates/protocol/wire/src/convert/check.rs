@@ -23,7 +23,7 @@ impl Check {
 
     /// Reads the element at index `at` of a list, and prefixes its violations with the element's
     /// path.
-    pub(super) fn in_element<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn read_list_element<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
         let first = self.violations.len();
         let value = read(self);
         for violation in &mut self.violations[first..] {
@@ -71,7 +71,7 @@ impl Check {
 
     /// Parses the resource name of an item's owner. It has the form of an account name, in which
     /// the account ID `-` stands for the realm itself.
-    pub(super) fn owner_name(&mut self, field: &str, name: &str) -> Option<(RealmId, AccountId)> {
+    pub(super) fn item_owner_name(&mut self, field: &str, name: &str) -> Option<(RealmId, AccountId)> {
         match name.strip_suffix("/accounts/-") {
             Some(realm) => Some((self.realm_name(field, realm)?, AccountId::realm())),
             None => self.account_name(field, name),
@@ -150,13 +150,13 @@ impl Check {
 }
 
 /// Reads an etag. `None` if it is empty.
-pub fn etag(etag: String) -> Option<String> {
+pub fn optional_etag(etag: String) -> Option<String> {
     (!etag.is_empty()).then_some(etag)
 }
 
 /// Makes a caller's text safe to include in a path or a description: short, and without control
 /// characters.
-pub fn shown(text: &str) -> String {
+pub fn sanitize_for_error(text: &str) -> String {
     const SHOWN_LENGTH_MAX: usize = 64;
     let shown: String = text
         .chars()
@@ -171,6 +171,6 @@ pub fn shown(text: &str) -> String {
 }
 
 /// The field path of the entry `key` in the map field `map`, for error messages.
-pub fn entry(map: &str, key: &str) -> String {
-    format!("{map}[\"{}\"]", shown(key))
+pub fn map_entry_path(map: &str, key: &str) -> String {
+    format!("{map}[\"{}\"]", sanitize_for_error(key))
 }

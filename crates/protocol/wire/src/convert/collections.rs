@@ -6,7 +6,7 @@ use holdfast_accounts::limits::{COLLECTION_CALLERS_MAX, ITEM_VALUE_BYTES_MAX, RE
 use holdfast_types::{Collection, OTHER_CALLERS, OfRealm, OnMerge, Role, SessionRules, Share};
 
 use super::access::{self, CALLER_BYTES_MAX, roles_to_message};
-use super::check::{Check, entry};
+use super::check::{Check, map_entry_path};
 use super::time;
 use super::transactions::read_ttl_ms;
 use crate::v1;
@@ -18,7 +18,7 @@ pub(super) fn read_collections(
     all: &BTreeMap<String, v1::Collection>,
 ) -> BTreeMap<String, Collection> {
     let read = |(name, message): (&String, &v1::Collection)| {
-        let field = entry(field, name);
+        let field = map_entry_path(field, name);
         check.check_collection_name(&field, name);
         (name.clone(), read_collection(check, &field, message))
     };
@@ -188,7 +188,7 @@ pub(super) fn read_quotas(
         .filter(|name| !(1..=CALLER_BYTES_MAX).contains(&name.len()))
     {
         check.wrong(
-            entry(field, name),
+            map_entry_path(field, name),
             format!("a caller's name must have 1 to {CALLER_BYTES_MAX} bytes"),
         );
     }

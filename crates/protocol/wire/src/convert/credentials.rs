@@ -16,7 +16,7 @@ use holdfast_types::{
 
 pub use self::logins::{complete_login, record_login};
 use super::accounts::{self, account_name, identifier_to_message, state};
-use super::check::{Check, etag};
+use super::check::{Check, optional_etag};
 use super::lifecycle::restriction_to_message;
 use super::mutations::{WriteRequest, build_request};
 use super::read_mask::{ReadMask, read_mask};
@@ -42,7 +42,7 @@ pub fn add_credential(message: v1::AddCredentialRequest) -> Result<WriteRequest,
         .map(|(request_id, new)| Operation::AddCredential {
             id: CredentialId::of_request(request_id),
             new,
-            etag: etag(message.account_etag),
+            etag: optional_etag(message.account_etag),
             kept_session,
             ends_sessions: message.end_sessions,
         });
@@ -74,7 +74,7 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Write
     let name = check.account_name("name", &message.name);
     let id = read_credential_id(&mut check, "credential_id", &message.credential_id);
     let credential = check.required("credential", message.credential);
-    let etag = etag(message.etag);
+    let etag = optional_etag(message.etag);
     let kept_session = read_kept_session(&mut check, message.kept_session);
     let same_password = message.same_password;
     let value = credential.as_ref().and_then(|one| one.value.as_ref());
@@ -118,7 +118,7 @@ pub fn revoke_credential(message: v1::RevokeCredentialRequest) -> Result<WriteRe
     let operation = id.map(|id| Operation::RevokeCredential {
         id,
         kept_session,
-        etag: etag(message.account_etag),
+        etag: optional_etag(message.account_etag),
     });
     build_request(check, name, request_id, actor, operation)
 }
@@ -211,7 +211,7 @@ pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRe
 }
 
 /// Rejects identifier fields in a request that already selects its account by the field named `by`.
-fn reject_identifier(check: &mut Check, message: &v1::GetLoginRecordRequest, by: &str) {
+fn reject_identifier_fields(check: &mut Check, message: &v1::GetLoginRecordRequest, by: &str) {
     for (field, is_empty) in [
         ("identifier", message.identifier.is_empty()),
         ("identifier_kind", message.identifier_kind == 0),
@@ -228,7 +228,7 @@ fn parse_passkey_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
 ) -> Option<(RealmId, LoginAccount)> {
-    reject_identifier(check, message, "passkey_raw_id");
+    reject_identifier_fields(check, message, "passkey_raw_id");
     if message.passkey_raw_id.len() > PASSKEY_ID_BYTES_MAX {
         check.wrong(
             "passkey_raw_id",
@@ -244,7 +244,7 @@ fn parse_name_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
 ) -> Option<(RealmId, LoginAccount)> {
-    reject_identifier(check, message, "name");
+    reject_identifier_fields(check, message, "name");
     if !message.passkey_raw_id.is_empty() {
         check.wrong("passkey_raw_id", "must be left out if `name` is set");
     }

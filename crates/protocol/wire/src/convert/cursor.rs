@@ -80,7 +80,7 @@ impl Cursor {
     }
 
     /// Decodes the cursor of a stream with any filter.
-    pub fn decode_any(bytes: &[u8]) -> Result<Self, &'static str> {
+    pub fn decode_for_any_filter(bytes: &[u8]) -> Result<Self, &'static str> {
         let (_, mut rest) = opaque::decode_with_digest(bytes).ok_or(INVALID_CURSOR)?;
         decode_cursor(&mut rest).ok_or(INVALID_CURSOR)
     }
@@ -213,7 +213,7 @@ mod tests {
         let (place, epoch) = (b"cluster!\0\0\0\x01\0\0\0\0", b"\0\0\0\0\0\0\0\x01");
         let position = [&place[..], epoch, b"\0\0\0\0\0\0\0\x2c\0\0\0\x05\0"].concat();
         let released = opaque::encode(Filter::default().digest(), &position);
-        let cursor = Cursor::decode_any(&released).unwrap();
+        let cursor = Cursor::decode_for_any_filter(&released).unwrap();
         assert_eq!(
             (cursor.purges_after.millis(), cursor.position.index),
             (Millis(0), 44)

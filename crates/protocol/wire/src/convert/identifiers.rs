@@ -9,7 +9,7 @@ use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, S
 
 use super::accounts::{account_name, read_identifier_ref};
 use super::check::Check;
-use super::mutations::{WriteRequest, build_masked_request, build_request};
+use super::mutations::{WriteRequest, build_request_with_read_mask, build_request};
 use super::reads::{Freshness, read_freshness};
 use super::realms::read_bounded_ms;
 use super::time;
@@ -150,7 +150,7 @@ pub fn redeem_verification_code(
             password: message.password_hash.map(password),
         }))
     });
-    build_masked_request(check, name, request_id, actor, operation, message.read_mask)
+    build_request_with_read_mask(check, name, request_id, actor, operation, message.read_mask)
 }
 
 fn read_purpose(check: &mut Check, number: i32) -> CodePurpose {

@@ -13,7 +13,7 @@ use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejec
 
 use super::accounts::read_new_account;
 use super::batch::violation_to_message;
-use super::check::{Check, etag};
+use super::check::{Check, optional_etag};
 use super::credentials::read_new_credential;
 use super::mutations::{AccountChoice, WriteRequest};
 use super::read_mask::ReadMask;
@@ -221,18 +221,18 @@ fn read_operation(
     if options.restore {
         return Some(Operation::Restore {
             skip_existing: options.mode == ImportMode::Skip,
-            past: restore::read_timestamps(check, "account", &account),
+            past: restore::read_account_history(check, "account", &account),
             account: read_account_with_secrets(check, account, beside),
         });
     }
     match options.mode {
-        ImportMode::Patch => restore::check_patch_state(check, "account", &account),
-        _ => restore::check_import_state(check, "account", &account),
+        ImportMode::Patch => restore::reject_state_ignored_by_patch(check, "account", &account),
+        _ => restore::reject_state_lost_on_import(check, "account", &account),
     }
     Some(Operation::Import {
         mode: options.mode,
         edit: ImportEdit {
-            etag: etag(item.etag),
+            etag: optional_etag(item.etag),
             remove_attributes: item.remove_attributes.into_iter().collect(),
         },
         account: read_account_with_secrets(check, account, beside),
@@ -255,7 +255,7 @@ fn read_source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Op
         return Some(SourceRow::Absent);
     }
     let beside = read_secrets(check, id, item.credentials, item.secrets);
-    let past = restore::read_timestamps(check, "account", &account);
+    let past = restore::read_account_history(check, "account", &account);
     Some(SourceRow::Present(Box::new((
         read_account_with_secrets(check, account, beside),
         past,
@@ -263,14 +263,14 @@ fn read_source_row(check: &mut Check, id: RequestId, item: v1::ImportItem) -> Op
 }
 
 /// The credentials and secrets that an import item has besides the account's record.
-type ItemSecrets = (Vec<ImportedCredential>, Option<Box<ImportedSecrets>>);
+type CredentialsAndSecrets = (Vec<ImportedCredential>, Option<Box<ImportedSecrets>>);
 
 fn read_secrets(
     check: &mut Check,
     id: RequestId,
     credentials: Vec<v1::Credential>,
     secrets: Option<v1::AccountSecrets>,
-) -> ItemSecrets {
+) -> CredentialsAndSecrets {
     let Some(secrets) = secrets else {
         return (read_imported_credentials(check, id, credentials), None);
     };
@@ -285,7 +285,7 @@ fn read_secrets(
 fn read_account_with_secrets(
     check: &mut Check,
     account: v1::Account,
-    (credentials, secrets): ItemSecrets,
+    (credentials, secrets): CredentialsAndSecrets,
 ) -> NewAccount {
     NewAccount {
         credentials,

@@ -21,7 +21,7 @@ const WILDCARD: &str = "-";
 
 /// Splits a resource name `realms/R/accounts/A/collections/C/…` into `[R, A, C]` and the rest after
 /// the next `/`.
-fn split_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
+fn split_item_name(name: &str) -> Option<([&str; 3], Option<&str>)> {
     let (realm, rest) = name.strip_prefix("realms/")?.split_once('/')?;
     let (account, rest) = rest.strip_prefix("accounts/")?.split_once('/')?;
     let rest = rest.strip_prefix("collections/")?;
@@ -36,7 +36,7 @@ impl Check {
     /// the collection, it stands for the realm itself, or for the account that owns the item's
     /// unique key.
     pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
-        let parts = split_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
+        let parts = split_item_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
         let Some((named, key)) = parts else {
             self.wrong(
                 field,
@@ -56,7 +56,7 @@ impl Check {
     }
 
     fn split_collection_name<'n>(&mut self, field: &str, name: &'n str) -> Option<[&'n str; 3]> {
-        let Some((named, None)) = split_name(name) else {
+        let Some((named, None)) = split_item_name(name) else {
             self.wrong(
                 field,
                 "must have the form `realms/{realm}/accounts/{account}/collections/{collection}`",
@@ -297,7 +297,7 @@ impl ListItems {
 
 /// Whether a list with this `parent` is about all accounts.
 pub fn lists_all_accounts(parent: &str) -> bool {
-    split_name(parent).is_some_and(|([_, account, _], _)| account == WILDCARD)
+    split_item_name(parent).is_some_and(|([_, account, _], _)| account == WILDCARD)
 }
 
 /// Parses and validates a ListItems request.

@@ -8,8 +8,8 @@ use holdfast_accounts::{Lifecycle, NewRestriction, Operation, RestrictionEnd, Re
 use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restriction};
 
 use super::accounts::read_required_time;
-use super::check::{Check, etag};
-use super::mutations::{WriteRequest, build_masked_request};
+use super::check::{Check, optional_etag};
+use super::mutations::{WriteRequest, build_request_with_read_mask};
 use super::reads::{Freshness, read_freshness};
 use super::time;
 use crate::v1;
@@ -22,7 +22,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
     let end = match message.end {
         None => Some(None),
         Some(End::ExpireTime(time)) => {
-            time::millis(&mut check, "expire_time", time).map(|time| Some(RestrictionEnd::At(time)))
+            time::read_timestamp_ms(&mut check, "expire_time", time).map(|time| Some(RestrictionEnd::At(time)))
         }
         Some(End::Duration(duration)) => {
             read_whole_ms(&mut check, "duration", duration).map(|ms| Some(RestrictionEnd::After(ms)))
@@ -35,10 +35,10 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
             code: message.code,
             end,
             case_reference: message.case_reference,
-            etag: etag(message.etag),
+            etag: optional_etag(message.etag),
         })
     });
-    build_masked_request(
+    build_request_with_read_mask(
         check,
         name,
         request_id,
@@ -52,7 +52,7 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
 pub fn remove_restriction(message: v1::RemoveRestrictionRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::RemoveRestriction {
         code: message.code,
-        etag: etag(message.etag),
+        etag: optional_etag(message.etag),
     };
     build_lifecycle_request(
         &message.name,
@@ -124,7 +124,7 @@ pub fn lift_legal_hold(message: v1::LiftLegalHoldRequest) -> Result<WriteRequest
 /// Parses and validates a PurgeAccount request.
 pub fn purge_account(message: v1::PurgeAccountRequest) -> Result<WriteRequest, Rejection> {
     let change = Lifecycle::PurgeNow {
-        etag: etag(message.etag),
+        etag: optional_etag(message.etag),
     };
     build_lifecycle_request(
         &message.name,
@@ -157,14 +157,14 @@ pub fn session_reach_to_message(reach: holdfast_types::SessionStampScope) -> v1:
 
 /// Parses and validates a MergeAccounts request.
 pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest, Rejection> {
-    const MERGED_FIELD: &str = "merged_account";
+    const MERGED_ACCOUNT_FIELD: &str = "merged_account";
     let mut check = Check::new();
     let name = check.account_name("name", &message.name);
-    let merged = check.account_name(MERGED_FIELD, &message.merged_account);
+    let merged = check.account_name(MERGED_ACCOUNT_FIELD, &message.merged_account);
     if let (Some((realm, _)), Some((other, _))) = (&name, &merged)
         && realm != other
     {
-        check.wrong(MERGED_FIELD, "must be in the realm of the survivor");
+        check.wrong(MERGED_ACCOUNT_FIELD, "must be in the realm of the survivor");
     }
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
@@ -174,7 +174,7 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest,
             key_seed: None,
         })
     });
-    build_masked_request(check, name, request_id, actor, change, message.read_mask)
+    build_request_with_read_mask(check, name, request_id, actor, change, message.read_mask)
 }
 
 /// Parses and validates an UndoMerge request.
@@ -199,7 +199,7 @@ fn build_lifecycle_request(
     let name = check.account_name("name", name);
     let request_id = check.request_id("request_id", request_id);
     let actor = check.actor(context);
-    build_masked_request(
+    build_request_with_read_mask(
         check,
         name,
         request_id,
@@ -229,7 +229,7 @@ pub(super) fn read_restriction_terms(
     let mut terms = BTreeMap::new();
     for (at, restriction) in restrictions.iter().enumerate() {
         let expire_time = match restriction.expire_time {
-            Some(time) => time::millis(check, &format!("{path}[{at}].expire_time"), time),
+            Some(time) => time::read_timestamp_ms(check, &format!("{path}[{at}].expire_time"), time),
             None => None,
         };
         let case_reference = restriction.case_reference.clone();
@@ -254,7 +254,7 @@ pub(super) fn read_merge(check: &mut Check, account: &v1::Account) -> Option<Mer
     let undo_time = account.merge_undo_time;
     Some(Merge {
         survivor,
-        undo_time: undo_time.and_then(|time| time::millis(check, "merge_undo_time", time)),
+        undo_time: undo_time.and_then(|time| time::read_timestamp_ms(check, "merge_undo_time", time)),
     })
 }
 
@@ -284,7 +284,7 @@ pub(super) fn read_restriction(
 ) -> Option<Restriction> {
     let create_time = read_required_time(check, &format!("{path}.create_time"), restriction.create_time)?;
     let expire_time = match restriction.expire_time {
-        Some(time) => Some(time::millis(check, &format!("{path}.expire_time"), time)?),
+        Some(time) => Some(time::read_timestamp_ms(check, &format!("{path}.expire_time"), time)?),
         None => None,
     };
     Some(Restriction {

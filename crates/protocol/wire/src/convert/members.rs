@@ -3,7 +3,7 @@
 
 use holdfast_types::{Actor, Millis, NodeId, Rejection};
 
-use super::check::{Check, etag};
+use super::check::{Check, optional_etag};
 use super::time;
 use crate::v1;
 
@@ -30,7 +30,7 @@ fn read_change_options(
     context: Option<v1::RequestContext>,
 ) -> MembershipChangeOptions {
     MembershipChangeOptions {
-        expected_membership_id: etag(expected_membership_id),
+        expected_membership_id: optional_etag(expected_membership_id),
         validate_only,
         actor: check.actor(context),
     }
@@ -167,7 +167,7 @@ pub fn confirm_time(message: v1::ConfirmTimeRequest) -> Result<(Millis, Actor), 
     let mut check = Check::new();
     let actor = check.actor(message.context);
     let time = check.required("time", message.time);
-    let time = time.and_then(|time| time::millis(&mut check, "time", time));
+    let time = time.and_then(|time| time::read_timestamp_ms(&mut check, "time", time));
     check.finish(time.map(|time| (time, actor)))
 }
 
@@ -231,7 +231,7 @@ pub fn record_backup(message: v1::RecordBackupRequest) -> Result<(CompleteBackup
         let state_time = check.required("backup.state_time", backup.state_time)?;
         Some(CompleteBackup {
             name,
-            state_time: time::millis(&mut check, "backup.state_time", state_time)?,
+            state_time: time::read_timestamp_ms(&mut check, "backup.state_time", state_time)?,
             size_bytes: backup.size_bytes,
         })
     });

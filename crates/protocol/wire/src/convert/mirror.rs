@@ -5,7 +5,7 @@ use holdfast_types::{Mirror, RealmId, Rejection};
 use super::check::Check;
 use crate::v1;
 
-const SOURCE_BYTES_MAX: usize = 128;
+const SOURCE_NAME_BYTES_MAX: usize = 128;
 const CALLER_BYTES_MAX: usize = 2_048;
 
 /// A parsed SetMirror request.
@@ -41,7 +41,7 @@ pub fn set_mirror(message: v1::SetMirrorRequest) -> Result<SetMirror, Rejection>
     }
     let mirror = message.mirror.map(|mirror| {
         let is_printable = mirror.source.bytes().all(|byte| (b' '..=b'~').contains(&byte));
-        if !is_printable || !(1..=SOURCE_BYTES_MAX).contains(&mirror.source.len()) {
+        if !is_printable || !(1..=SOURCE_NAME_BYTES_MAX).contains(&mirror.source.len()) {
             check.wrong("mirror.source", "must be 1 to 128 bytes of printable ASCII");
         }
         let caller = check.limit_length("mirror.caller", mirror.caller, CALLER_BYTES_MAX);

@@ -14,14 +14,14 @@ use prost_types::FieldMask;
 use super::accounts::{
     read_identifier_ref, read_new_account, read_new_attributes, read_new_identifier, read_restriction_codes,
 };
-use super::check::{Check, etag, shown};
+use super::check::{Check, optional_etag, sanitize_for_error};
 use super::lifecycle::read_restriction_terms;
 use super::read_mask::{ReadMask, read_mask};
 use super::update_mask::read_update_paths;
 use crate::v1;
 
 /// The paths allowed in UpdateAccount's mask.
-const UPDATE_PATHS: &str = "display_name, labels, locale, restrictions, time_zone";
+const UPDATE_MASK_PATHS: &str = "display_name, labels, locale, restrictions, time_zone";
 
 /// A well-formed request to change one account.
 #[derive(Debug, Clone, PartialEq)]
@@ -118,8 +118,8 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
     let account = check.required("account", message.account).unwrap_or_default();
     let name = check.account_name("account.name", &account.name);
     let update = Update {
-        etag: etag(message.etag),
-        ..read_update(
+        etag: optional_etag(message.etag),
+        ..read_account_update(
             &mut check,
             &account,
             message.update_mask,
@@ -129,7 +129,7 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
     };
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
-    build_masked_request(
+    build_request_with_read_mask(
         check,
         name,
         request_id,
@@ -140,7 +140,7 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
 }
 
 /// Reads the fields of an update, which UpdateAccount and Transact have in common.
-pub(super) fn read_update(
+pub(super) fn read_account_update(
     check: &mut Check,
     account: &v1::Account,
     mask: Option<FieldMask>,
@@ -175,8 +175,8 @@ pub(super) fn read_update(
             unknown => check.wrong(
                 format!("update_mask.paths[{at}]"),
                 format!(
-                    "`{}` cannot be updated; allowed paths: {UPDATE_PATHS}",
-                    shown(unknown)
+                    "`{}` cannot be updated; allowed paths: {UPDATE_MASK_PATHS}",
+                    sanitize_for_error(unknown)
                 ),
             ),
         }
@@ -231,11 +231,11 @@ pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Write
     let actor = check.actor(message.context);
     let operation = changes.map(|changes| {
         Operation::ChangeIdentifiers(ChangeIdentifiers {
-            etag: etag(message.etag),
+            etag: optional_etag(message.etag),
             changes,
         })
     });
-    build_masked_request(check, name, request_id, actor, operation, message.read_mask)
+    build_request_with_read_mask(check, name, request_id, actor, operation, message.read_mask)
 }
 
 /// Parses the list of identifier changes in `field`. It continues after an invalid change, so that
@@ -313,9 +313,9 @@ pub fn delete_account(message: v1::DeleteAccountRequest) -> Result<WriteRequest,
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = Operation::Delete {
-        etag: etag(message.etag),
+        etag: optional_etag(message.etag),
     };
-    build_masked_request(check, name, request_id, actor, Some(operation), message.read_mask)
+    build_request_with_read_mask(check, name, request_id, actor, Some(operation), message.read_mask)
 }
 
 /// Parses and validates an UndeleteAccount request.
@@ -325,9 +325,9 @@ pub fn undelete_account(message: v1::UndeleteAccountRequest) -> Result<WriteRequ
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = Operation::Undelete {
-        etag: etag(message.etag),
+        etag: optional_etag(message.etag),
     };
-    build_masked_request(check, name, request_id, actor, Some(operation), message.read_mask)
+    build_request_with_read_mask(check, name, request_id, actor, Some(operation), message.read_mask)
 }
 
 pub(super) fn build_request(
@@ -337,11 +337,11 @@ pub(super) fn build_request(
     actor: Actor,
     operation: Option<Operation>,
 ) -> Result<WriteRequest, Rejection> {
-    build_masked_request(check, name, request_id, actor, operation, None)
+    build_request_with_read_mask(check, name, request_id, actor, operation, None)
 }
 
 /// Like [`build_request`], for a request whose response has the account.
-pub(super) fn build_masked_request(
+pub(super) fn build_request_with_read_mask(
     mut check: Check,
     name: Option<(RealmId, AccountId)>,
     request_id: Option<RequestId>,

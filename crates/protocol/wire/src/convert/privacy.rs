@@ -8,10 +8,10 @@ use holdfast_types::{AccountId, Decision, Purpose, RealmId, Rejection, Retention
 
 use super::accounts::account_name;
 use super::changes::is_consumer_name;
-use super::check::{Check, entry};
+use super::check::{Check, map_entry_path};
 use super::cursor::Cursor;
 use super::mutations::{WriteRequest, build_request};
-use super::reads::{Freshness, read_freshness, read_names};
+use super::reads::{Freshness, read_freshness, read_account_names};
 use super::realms::read_bounded_ms;
 use super::{collections, page, time};
 use crate::v1;
@@ -138,7 +138,7 @@ pub fn batch_get_purpose_keys(
 ) -> Result<(RealmId, Vec<AccountId>), Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let accounts = read_names(&mut check, realm.as_ref(), &message.names);
+    let accounts = read_account_names(&mut check, realm.as_ref(), &message.names);
     check_purpose(&mut check, "purpose", &message.purpose);
     check.finish(realm.map(|realm| (realm, accounts)))
 }
@@ -151,7 +151,7 @@ pub fn acknowledge_changes(
     let realm = check_consumer(&mut check, &message.parent, &message.consumer);
     let cursor = Some(&message.cursor[..]).filter(|cursor| !cursor.is_empty());
     let cursor = cursor
-        .map(Cursor::decode_any)
+        .map(Cursor::decode_for_any_filter)
         .transpose()
         .map_err(|wrong| check.wrong("cursor", wrong));
     check.finish(realm.zip(cursor.ok()))
@@ -259,7 +259,7 @@ pub(super) fn read_purposes(
     all: &BTreeMap<String, v1::Purpose>,
 ) -> BTreeMap<String, Purpose> {
     let read = |(name, message): (&String, &v1::Purpose)| {
-        let field = entry(field, name);
+        let field = map_entry_path(field, name);
         check_purpose(check, &field, name);
         let callers = collections::read_callers(check, &field, &message.callers);
         (name.clone(), Purpose { callers })
@@ -296,7 +296,7 @@ pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Reten
         );
     }
     let read = |(name, time): (&String, &prost_types::Duration)| {
-        let field = entry(&attributes, name);
+        let field = map_entry_path(&attributes, name);
         if !is_attribute_name(name) {
             check.wrong(&field, "is not the name of an attribute");
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use holdfast_accounts::search_field;
 use prost_types::FieldMask;
 
-use super::check::{Check, shown};
+use super::check::{Check, sanitize_for_error};
 use crate::v1;
 
 /// The maximum number of paths in a mask. An account has fewer fields, attributes and labels.
@@ -33,7 +33,7 @@ struct MaskPaths {
 macro_rules! fields {
     ($($field:ident,)*) => {
         /// The names of all fields.
-        const FIELDS: &[&str] = &[$(stringify!($field)),*];
+        const ACCOUNT_FIELDS: &[&str] = &[$(stringify!($field)),*];
 
         /// Keeps only those fields of the account for which `wanted` is true.
         fn keep_fields(account: v1::Account, wanted: impl Fn(&str) -> bool) -> v1::Account {
@@ -142,7 +142,7 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
                 if let Err(why) = search_field(group.unwrap_or(path)) {
                     let why = format!(
                         "`{}` {why}; a wildcard is written as in attributes.profile.*",
-                        shown(path)
+                        sanitize_for_error(path)
                     );
                     check.wrong(format!("read_mask.paths[{at}]"), why);
                 }
@@ -154,7 +154,7 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
                 entries.insert(name.to_owned());
                 map
             }
-            _ if FIELDS.contains(&path.as_str()) => {
+            _ if ACCOUNT_FIELDS.contains(&path.as_str()) => {
                 whole.insert(path.as_str());
                 path.as_str()
             }
@@ -173,8 +173,8 @@ pub(super) fn read_mask(check: &mut Check, message: Option<FieldMask>) -> ReadMa
 fn unknown_field_text(path: &str) -> String {
     format!(
         "`{}` is not a field of an account; the fields are {}, and single entries such as attributes.plan and labels.team",
-        shown(path),
-        FIELDS.join(", ")
+        sanitize_for_error(path),
+        ACCOUNT_FIELDS.join(", ")
     )
 }
 
@@ -221,7 +221,7 @@ mod tests {
         let messages = api.file.iter().flat_map(|file| &file.message_type);
         let accounts: Vec<_> = messages.filter(|message| message.name() == "Account").collect();
         let fields: Vec<&str> = accounts[0].field.iter().map(|field| field.name()).collect();
-        assert_eq!((accounts.len(), FIELDS), (1, &fields[..]));
+        assert_eq!((accounts.len(), ACCOUNT_FIELDS), (1, &fields[..]));
     }
 
     #[test]

@@ -110,7 +110,7 @@ pub struct BatchGetAccounts {
 pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchGetAccounts, Rejection> {
     let mut check = Check::new();
     let realm = check.realm_name("parent", &message.parent);
-    let accounts = read_names(&mut check, realm.as_ref(), &message.names);
+    let accounts = read_account_names(&mut check, realm.as_ref(), &message.names);
     let freshness = read_freshness(&mut check, message.consistency);
     let mask = read_mask(&mut check, message.read_mask);
     check.finish(realm.map(|realm| BatchGetAccounts {
@@ -122,7 +122,7 @@ pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchG
 }
 
 /// Reads the field `names`, whose accounts must be in this realm.
-pub(super) fn read_names(check: &mut Check, realm: Option<&RealmId>, names: &[String]) -> Vec<AccountId> {
+pub(super) fn read_account_names(check: &mut Check, realm: Option<&RealmId>, names: &[String]) -> Vec<AccountId> {
     let count = names.len();
     if count == 0 || count > BATCH_NAMES_MAX {
         check.wrong(
@@ -293,7 +293,7 @@ pub struct ExportState {
 pub fn export_state(message: v1::ExportStateRequest) -> Result<ExportState, Rejection> {
     let is_continued = !message.kept_state.is_empty() || !message.after_row.is_empty();
     let name = is_continued
-        .then(|| parse_state_id(&message.kept_state))
+        .then(|| parse_kept_state_id(&message.kept_state))
         .transpose()?;
     let mut check = Check::new();
     let request = ExportState {
@@ -307,13 +307,13 @@ pub fn export_state(message: v1::ExportStateRequest) -> Result<ExportState, Reje
 
 /// Reads a ReleaseState request, and returns the UUID of the exported state that the node has kept.
 pub fn release_state(message: v1::ReleaseStateRequest) -> Result<uuid::Uuid, Rejection> {
-    let name = parse_state_id(&message.kept_state)?;
+    let name = parse_kept_state_id(&message.kept_state)?;
     let mut check = Check::new();
     check.actor(message.context);
     check.finish(Some(name))
 }
 
-fn parse_state_id(name: &str) -> Result<uuid::Uuid, Rejection> {
+fn parse_kept_state_id(name: &str) -> Result<uuid::Uuid, Rejection> {
     let violation =
         || holdfast_types::FieldViolation::new("kept_state", "must be the UUID from the header of an export");
     name.parse().map_err(|_| Rejection::Invalid(vec![violation()]))

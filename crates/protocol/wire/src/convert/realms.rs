@@ -10,7 +10,7 @@ use holdfast_types::{
 };
 
 use super::accounts::realm_name;
-use super::check::{Check, entry, shown};
+use super::check::{Check, map_entry_path, sanitize_for_error};
 use super::update_mask::read_update_paths;
 use super::{collections, privacy, time};
 use crate::v1;
@@ -20,7 +20,7 @@ const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 86_400_000;
 
 /// The paths allowed in UpdateRealm's mask.
-const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.request_window, \
+const UPDATE_MASK_PATHS: &str = "config.quarantine, config.deletion_grace, config.request_window, \
      config.max_record_bytes, config.unverified, config.email_local_part_case_insensitive, \
      config.default_phone_region, config.change_retention, config.change_log_bytes_max, \
      config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
@@ -29,11 +29,11 @@ const UPDATE_PATHS: &str = "config.quarantine, config.deletion_grace, config.req
 
 const COLLECTIONS_PATH: &str = "config.collections";
 /// A predicate for whether a collection sets a rule.
-type RulePredicate = fn(&v1::Collection) -> bool;
+type UsesRuleFn = fn(&v1::Collection) -> bool;
 /// Update mask paths for collection rules that earlier releases lack, each with a test for whether
 /// a collection uses the rule. [`COLLECTIONS_PATH`] already covers them. These paths are added to a
 /// mask only so that an earlier release rejects the request instead of ignoring the rule.
-const NEWER_RULE_PATHS: [(&str, RulePredicate); 4] = [
+const PATHS_UNKNOWN_TO_OLD_RELEASES: [(&str, UsesRuleFn); 4] = [
     ("config.collections.evict_oldest", v1::Collection::evict_oldest),
     ("config.collections.sessions", v1::Collection::sessions),
     ("config.collections.unique_keys", v1::Collection::unique_keys),
@@ -48,7 +48,7 @@ pub fn add_new_rule_paths(realm: Option<&v1::Realm>, mask: Option<&mut prost_typ
     let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
         return;
     };
-    for (insisted, has) in NEWER_RULE_PATHS {
+    for (insisted, has) in PATHS_UNKNOWN_TO_OLD_RELEASES {
         let names = |wanted| mask.paths.iter().any(|path| path == wanted);
         if names(COLLECTIONS_PATH) && !names(insisted) && config.collections.values().any(has) {
             mask.paths.push(insisted.to_owned());
@@ -59,7 +59,7 @@ pub fn add_new_rule_paths(realm: Option<&v1::Realm>, mask: Option<&mut prost_typ
 /// The violation for a field of a collection's rules.
 pub fn collection_violation(collection: &str, field: &str, why: &str) -> FieldViolation {
     FieldViolation::new(
-        format!("{}.{field}", entry("realm.config.collections", collection)),
+        format!("{}.{field}", map_entry_path("realm.config.collections", collection)),
         why,
     )
 }
@@ -156,10 +156,10 @@ pub struct UpdateRealm {
 
 /// The realm rules that a request changes, with their new values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewRules(Vec<NewRule>);
+pub struct NewRules(Vec<RuleUpdate>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum NewRule {
+enum RuleUpdate {
     QuarantineMs(u64),
     DeletionGraceMs(u64),
     RequestWindowMs(u64),
@@ -193,14 +193,14 @@ impl NewRules {
         };
         let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS_PATH);
         let rules = paths.iter().filter(|(_, path)| {
-            !has_collections || NEWER_RULE_PATHS.iter().all(|(insisted, _)| path != insisted)
+            !has_collections || PATHS_UNKNOWN_TO_OLD_RELEASES.iter().all(|(insisted, _)| path != insisted)
         });
         NewRules(rules.filter_map(read).collect())
     }
 
     /// Whether the new rules include the collections.
     pub fn has_collections(&self) -> bool {
-        self.0.iter().any(|rule| matches!(rule, NewRule::Collections(..)))
+        self.0.iter().any(|rule| matches!(rule, RuleUpdate::Collections(..)))
     }
 
     /// The rules after the change.
@@ -208,32 +208,32 @@ impl NewRules {
         let mut config = config.clone();
         for change in &self.0 {
             match change.clone() {
-                NewRule::QuarantineMs(ms) => config.quarantine_ms = ms,
-                NewRule::DeletionGraceMs(ms) => config.deletion_grace_ms = ms,
-                NewRule::RequestWindowMs(ms) => config.request_window_ms = ms,
-                NewRule::MaxRecordBytes(bytes) => config.max_record_bytes = bytes,
-                NewRule::Unverified(policy) => config.unverified = policy,
-                NewRule::EmailLocalPartCaseInsensitive(yes) => config.email_local_part_case_insensitive = yes,
-                NewRule::DefaultPhoneRegion(region) => config.default_phone_region = region,
-                NewRule::ChangeRetentionMs(ms) => config.change_retention_ms = ms,
-                NewRule::ChangeLogBytesMax(bytes) => config.change_log_bytes_max = bytes,
-                NewRule::DisplaceUnverified(yes) => config.displace_unverified = yes,
-                NewRule::SearchIndexes(fields) => config.search.declare(fields),
-                NewRule::LoginFailuresMax(failures) => config.login_failures_max = failures,
-                NewRule::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
-                NewRule::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
-                NewRule::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
-                NewRule::Collections(mut all, said) => {
+                RuleUpdate::QuarantineMs(ms) => config.quarantine_ms = ms,
+                RuleUpdate::DeletionGraceMs(ms) => config.deletion_grace_ms = ms,
+                RuleUpdate::RequestWindowMs(ms) => config.request_window_ms = ms,
+                RuleUpdate::MaxRecordBytes(bytes) => config.max_record_bytes = bytes,
+                RuleUpdate::Unverified(policy) => config.unverified = policy,
+                RuleUpdate::EmailLocalPartCaseInsensitive(yes) => config.email_local_part_case_insensitive = yes,
+                RuleUpdate::DefaultPhoneRegion(region) => config.default_phone_region = region,
+                RuleUpdate::ChangeRetentionMs(ms) => config.change_retention_ms = ms,
+                RuleUpdate::ChangeLogBytesMax(bytes) => config.change_log_bytes_max = bytes,
+                RuleUpdate::DisplaceUnverified(yes) => config.displace_unverified = yes,
+                RuleUpdate::SearchIndexes(fields) => config.search.declare(fields),
+                RuleUpdate::LoginFailuresMax(failures) => config.login_failures_max = failures,
+                RuleUpdate::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
+                RuleUpdate::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
+                RuleUpdate::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
+                RuleUpdate::Collections(mut all, said) => {
                     for ((name, one), said) in all.iter_mut().zip(said.values()) {
                         collections::fill_unset_rules(one, said, config.collections.get(name));
                     }
                     config.collections = all;
                 }
-                NewRule::UsernameIssuer(issuer) => config.username_issuer = issuer,
-                NewRule::Share(share) => config.share = share,
-                NewRule::CallerShares(all) => config.caller_shares = all,
-                NewRule::Purposes(all) => config.purposes = all,
-                NewRule::Retention(rules) => config.retention = rules,
+                RuleUpdate::UsernameIssuer(issuer) => config.username_issuer = issuer,
+                RuleUpdate::Share(share) => config.share = share,
+                RuleUpdate::CallerShares(all) => config.caller_shares = all,
+                RuleUpdate::Purposes(all) => config.purposes = all,
+                RuleUpdate::Retention(rules) => config.retention = rules,
             }
         }
         config
@@ -248,7 +248,7 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     let config = check.required("realm.config", realm.config).unwrap_or_default();
     let paths = read_update_paths(&mut check, message.update_mask);
     if paths.as_ref().is_some_and(Vec::is_empty) {
-        check.wrong("update_mask", format!("must name at least one of {UPDATE_PATHS}"));
+        check.wrong("update_mask", format!("must name at least one of {UPDATE_MASK_PATHS}"));
     }
     let rules = NewRules::read(&mut check, &paths.unwrap_or_default(), &config);
     if message.etag.is_empty() {
@@ -268,34 +268,34 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     check.finish(update)
 }
 
-fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmConfig) -> Option<NewRule> {
+fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmConfig) -> Option<RuleUpdate> {
     let field = format!("realm.{path}");
     match path {
         "config.quarantine" => {
-            read_bounded_ms(check, &field, config.quarantine, 0, 3_650 * DAY_MS).map(NewRule::QuarantineMs)
+            read_bounded_ms(check, &field, config.quarantine, 0, 3_650 * DAY_MS).map(RuleUpdate::QuarantineMs)
         }
         "config.deletion_grace" => read_bounded_ms(check, &field, config.deletion_grace, 0, 3_650 * DAY_MS)
-            .map(NewRule::DeletionGraceMs),
+            .map(RuleUpdate::DeletionGraceMs),
         "config.request_window" => {
             read_bounded_ms(check, &field, config.request_window, MINUTE_MS, 7 * DAY_MS)
-                .map(NewRule::RequestWindowMs)
+                .map(RuleUpdate::RequestWindowMs)
         }
         "config.max_record_bytes" => {
             let ok = (1_024..=1_048_576).contains(&config.max_record_bytes);
             if !ok {
                 check.wrong(&field, "must be 1,024 to 1,048,576");
             }
-            ok.then_some(NewRule::MaxRecordBytes(config.max_record_bytes))
+            ok.then_some(RuleUpdate::MaxRecordBytes(config.max_record_bytes))
         }
         "config.unverified" => match config.unverified() {
-            v1::UnverifiedPolicy::LookupAndHold => Some(NewRule::Unverified(UnverifiedPolicy::LookupAndHold)),
-            v1::UnverifiedPolicy::HoldOnly => Some(NewRule::Unverified(UnverifiedPolicy::HoldOnly)),
+            v1::UnverifiedPolicy::LookupAndHold => Some(RuleUpdate::Unverified(UnverifiedPolicy::LookupAndHold)),
+            v1::UnverifiedPolicy::HoldOnly => Some(RuleUpdate::Unverified(UnverifiedPolicy::HoldOnly)),
             v1::UnverifiedPolicy::Unspecified => {
                 check.wrong(&field, "must be LOOKUP_AND_HOLD or HOLD_ONLY");
                 None
             }
         },
-        "config.email_local_part_case_insensitive" => Some(NewRule::EmailLocalPartCaseInsensitive(
+        "config.email_local_part_case_insensitive" => Some(RuleUpdate::EmailLocalPartCaseInsensitive(
             config.email_local_part_case_insensitive,
         )),
         "config.default_phone_region" => {
@@ -307,50 +307,50 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
                     "must be two capital letters (ISO 3166-1 alpha-2), or empty",
                 );
             }
-            ok.then_some(NewRule::DefaultPhoneRegion(region))
+            ok.then_some(RuleUpdate::DefaultPhoneRegion(region))
         }
         "config.change_retention" => {
             let retention = config.change_retention;
-            read_bounded_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS).map(NewRule::ChangeRetentionMs)
+            read_bounded_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS).map(RuleUpdate::ChangeRetentionMs)
         }
         "config.change_log_bytes_max" => {
             let ok = config.change_log_bytes_max >= 1_048_576;
             if !ok {
                 check.wrong(&field, "must be at least 1,048,576");
             }
-            ok.then_some(NewRule::ChangeLogBytesMax(config.change_log_bytes_max))
+            ok.then_some(RuleUpdate::ChangeLogBytesMax(config.change_log_bytes_max))
         }
-        "config.displace_unverified" => Some(NewRule::DisplaceUnverified(config.displace_unverified)),
-        "config.search_indexes" => Some(read_indexes(check, &field, &config.search_indexes)),
-        "config.login_failures_max" => Some(NewRule::LoginFailuresMax(config.login_failures_max)),
+        "config.displace_unverified" => Some(RuleUpdate::DisplaceUnverified(config.displace_unverified)),
+        "config.search_indexes" => Some(read_search_indexes(check, &field, &config.search_indexes)),
+        "config.login_failures_max" => Some(RuleUpdate::LoginFailuresMax(config.login_failures_max)),
         "config.login_lockout" => read_bounded_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS)
-            .map(NewRule::LoginLockoutMs),
-        "config.quarantine_by_kind" => Some(read_durations(check, &field, &config.quarantine_by_kind)),
+            .map(RuleUpdate::LoginLockoutMs),
+        "config.quarantine_by_kind" => Some(read_quarantine_durations(check, &field, &config.quarantine_by_kind)),
         "config.passkey_counter_may_reset" => {
-            Some(NewRule::PasskeyCounterMayReset(config.passkey_counter_may_reset))
+            Some(RuleUpdate::PasskeyCounterMayReset(config.passkey_counter_may_reset))
         }
-        "config.username_issuer" => Some(NewRule::UsernameIssuer(config.username_issuer.clone())),
-        other => read_list_rule(check, mask_field, other, config),
+        "config.username_issuer" => Some(RuleUpdate::UsernameIssuer(config.username_issuer.clone())),
+        other => read_compound_rule(check, mask_field, other, config),
     }
 }
 
-fn read_list_rule(
+fn read_compound_rule(
     check: &mut Check,
     mask_field: &str,
     path: &str,
     config: &v1::RealmConfig,
-) -> Option<NewRule> {
+) -> Option<RuleUpdate> {
     let field = format!("realm.{path}");
     Some(match path {
-        COLLECTIONS_PATH => NewRule::Collections(
+        COLLECTIONS_PATH => RuleUpdate::Collections(
             collections::read_collections(check, &field, &config.collections),
             config.collections.clone(),
         ),
-        "config.share" => NewRule::Share(collections::read_quota(config.share.unwrap_or_default())),
+        "config.share" => RuleUpdate::Share(collections::read_quota(config.share.unwrap_or_default())),
         "config.caller_shares" => {
-            NewRule::CallerShares(collections::read_quotas(check, &field, &config.caller_shares))
+            RuleUpdate::CallerShares(collections::read_quotas(check, &field, &config.caller_shares))
         }
-        "config.purposes" => NewRule::Purposes(privacy::read_purposes(check, &field, &config.purposes)),
+        "config.purposes" => RuleUpdate::Purposes(privacy::read_purposes(check, &field, &config.purposes)),
         "config.retention" => {
             let rules = config.retention.clone().unwrap_or_default();
             if rules.accounts_per_day_max == 0
@@ -361,26 +361,26 @@ fn read_list_rule(
                     "is required, so that a wrong rule does not delete everything at once",
                 );
             }
-            NewRule::Retention(privacy::read_retention(check, &field, &rules))
+            RuleUpdate::Retention(privacy::read_retention(check, &field, &rules))
         }
         unknown => {
-            let path = shown(unknown);
+            let path = sanitize_for_error(unknown);
             check.wrong(
                 mask_field,
-                format!("`{path}` cannot be updated; allowed paths: {UPDATE_PATHS}"),
+                format!("`{path}` cannot be updated; allowed paths: {UPDATE_MASK_PATHS}"),
             );
             return None;
         }
     })
 }
 
-fn read_durations(
+fn read_quarantine_durations(
     check: &mut Check,
     field: &str,
     lengths: &BTreeMap<String, prost_types::Duration>,
-) -> NewRule {
+) -> RuleUpdate {
     let read = lengths.iter().filter_map(|(name, length)| {
-        let field = entry(field, name);
+        let field = map_entry_path(field, name);
         let mut kinds = (1..).map_while(IdentifierKind::from_u8);
         let Some(kind) = kinds.find(|kind| kind.name().to_lowercase() == *name) else {
             check.wrong(field, "the key must be email, phone, username or external");
@@ -391,10 +391,10 @@ fn read_durations(
             read_bounded_ms(check, &field, Some(*length), 0, 3_650 * DAY_MS)?,
         ))
     });
-    NewRule::QuarantineByKindMs(read.collect())
+    RuleUpdate::QuarantineByKindMs(read.collect())
 }
 
-fn read_indexes(check: &mut Check, field: &str, names: &[String]) -> NewRule {
+fn read_search_indexes(check: &mut Check, field: &str, names: &[String]) -> RuleUpdate {
     let mut fields = BTreeSet::new();
     for (at, name) in names.iter().enumerate() {
         let wrong = match search_field(name) {
@@ -405,7 +405,7 @@ fn read_indexes(check: &mut Check, field: &str, names: &[String]) -> NewRule {
             check.wrong(format!("{field}[{at}]"), wrong);
         }
     }
-    NewRule::SearchIndexes(fields)
+    RuleUpdate::SearchIndexes(fields)
 }
 
 /// Reads a duration within these bounds.

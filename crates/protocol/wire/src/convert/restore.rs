@@ -7,7 +7,7 @@ use holdfast_accounts::RestoredAccountHistory;
 use holdfast_types::{AccountId, Deletion, Millis};
 use prost_types::Timestamp;
 
-use super::check::{Check, entry};
+use super::check::{Check, map_entry_path};
 use super::lifecycle::read_legal_holds;
 use super::time;
 use crate::v1;
@@ -16,7 +16,7 @@ use crate::v1::AccountState as State;
 /// Rejects an account that is unusable in its given state, if an import without `restore` would
 /// make it usable. An `ACTIVE` account with restrictions is accepted, because a client may read an
 /// account, add a restriction and import it. The account then becomes `SUSPENDED`.
-pub(super) fn check_import_state(check: &mut Check, path: &str, account: &v1::Account) {
+pub(super) fn reject_state_lost_on_import(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, and this import would end them. To keep them, import with `restore`. To import the \
                          account without them, leave them out";
@@ -37,7 +37,7 @@ pub(super) fn check_import_state(check: &mut Check, path: &str, account: &v1::Ac
         Ok(State::Merged) => {
             "is MERGED, and this import would create it again. To keep the merge, import with `restore`".to_owned()
         }
-        Err(_) => UNKNOWN_STATE.to_owned(),
+        Err(_) => UNKNOWN_STATE_ERROR.to_owned(),
     };
     check.wrong(format!("{path}.state"), otherwise);
 }
@@ -45,7 +45,7 @@ pub(super) fn check_import_state(check: &mut Check, path: &str, account: &v1::Ac
 /// Rejects a patch that marks the account as suspended, deleted, merged or under legal hold, if the
 /// import would not apply that state. Otherwise the caller would wrongly assume that the state was
 /// applied.
-pub(super) fn check_patch_state(check: &mut Check, path: &str, account: &v1::Account) {
+pub(super) fn reject_state_ignored_by_patch(check: &mut Check, path: &str, account: &v1::Account) {
     if !account.legal_holds.is_empty() {
         let otherwise = "are set, but an import places none. Use PlaceLegalHold, or leave them out";
         check.wrong(format!("{path}.legal_holds"), otherwise);
@@ -62,13 +62,13 @@ pub(super) fn check_patch_state(check: &mut Check, path: &str, account: &v1::Acc
         Ok(State::Merged) => {
             "says that the account was merged, but an import merges none. Use MergeAccounts, or leave `state` out"
         }
-        Err(_) => UNKNOWN_STATE,
+        Err(_) => UNKNOWN_STATE_ERROR,
     };
     check.wrong(format!("{path}.state"), otherwise);
 }
 
 /// Reads the account's times and its deletion.
-pub(super) fn read_timestamps(
+pub(super) fn read_account_history(
     check: &mut Check,
     path: &str,
     account: &v1::Account,
@@ -76,7 +76,7 @@ pub(super) fn read_timestamps(
     let deletion = read_deletion(check, path, account);
     let mut since = |field: String, timestamp: Option<Timestamp>| {
         let timestamp = timestamp?;
-        time::millis(check, &format!("{path}.{field}"), timestamp)
+        time::read_timestamp_ms(check, &format!("{path}.{field}"), timestamp)
     };
     let create_time = since("create_time".into(), account.create_time);
     let identifiers = account.identifiers.iter().enumerate();
@@ -86,7 +86,7 @@ pub(super) fn read_timestamps(
     let attributes = account.attributes.iter();
     let attribute_times = attributes
         .filter_map(|(name, attribute)| {
-            let field = format!("{}.update_time", entry("attributes", name));
+            let field = format!("{}.update_time", map_entry_path("attributes", name));
             Some((name.clone(), since(field, attribute.update_time)?))
         })
         .collect();
@@ -139,7 +139,7 @@ fn read_deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option
             let mut time = |field: &str, timestamp: Option<Timestamp>| -> Option<Millis> {
                 let field = format!("{path}.{field}");
                 let timestamp = check.required(&field, timestamp)?;
-                time::millis(check, &field, timestamp)
+                time::read_timestamp_ms(check, &field, timestamp)
             };
             let request_time = time("delete_time", account.delete_time);
             let purge_time = time("purge_time", account.purge_time);
@@ -159,7 +159,7 @@ fn read_deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option
             );
         }
         Ok(State::Unspecified | State::Active | State::Suspended | State::Merged) => {}
-        Err(_) => check.wrong(format!("{path}.state"), UNKNOWN_STATE),
+        Err(_) => check.wrong(format!("{path}.state"), UNKNOWN_STATE_ERROR),
     }
     for (field, time) in [
         ("delete_time", account.delete_time),
@@ -173,7 +173,7 @@ fn read_deletion(check: &mut Check, path: &str, account: &v1::Account) -> Option
     None
 }
 
-const UNKNOWN_STATE: &str = "must be ACTIVE, SUSPENDED, PENDING_DELETION, DELETED or MERGED; this release cannot import any other state";
+const UNKNOWN_STATE_ERROR: &str = "must be ACTIVE, SUSPENDED, PENDING_DELETION, DELETED or MERGED; this release cannot import any other state";
 
 /// A state's name without its prefix.
 fn state_name(state: State) -> &'static str {

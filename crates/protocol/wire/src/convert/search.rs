@@ -113,7 +113,7 @@ fn read_time_range(check: &mut Check, field: &SearchField, range: v1::TimeRange)
     let mut ms = |name: &str, time: Option<prost_types::Timestamp>| match time {
         None => Some(None),
         Some(time) => {
-            let (seconds, nanos) = time::read_exact_time(check, name, time)?;
+            let (seconds, nanos) = time::read_seconds_and_nanos(check, name, time)?;
             Some(Some(seconds * 1_000 + i64::from(nanos / 1_000_000)))
         }
     };

@@ -60,7 +60,7 @@ pub(super) fn read_imported_secrets(
 ) -> ImportedSecrets {
     let pairs = message.credentials.iter().zip(imported).enumerate();
     let credential_times = pairs
-        .map(|(at, (message, one))| read_metadata(check, &format!("secrets.credentials[{at}]"), message, one))
+        .map(|(at, (message, one))| read_credential_metadata(check, &format!("secrets.credentials[{at}]"), message, one))
         .collect();
     let activity = message.activity.unwrap_or_default();
     let mut attempt = |field: &str, attempt: Option<v1::LoginAttempt>| {
@@ -79,7 +79,7 @@ pub(super) fn read_imported_secrets(
     let decisions = message.consents.into_iter().enumerate().filter_map(|(at, one)| {
         Some(Decision {
             time: read_required_time(check, &format!("secrets.consents[{at}].time"), one.time)?,
-            origin: read_origin(check, "secrets.consents.origin", &one.origin),
+            origin: read_origin_account_ids(check, "secrets.consents.origin", &one.origin),
             purpose: one.purpose,
             is_granted: one.granted,
             text_version: one.text_version,
@@ -100,7 +100,7 @@ pub(super) fn read_imported_secrets(
                 return None;
             };
             Some(PurposeKey {
-                origin: read_origin(check, "secrets.consent_keys.origin", &one.origin),
+                origin: read_origin_account_ids(check, "secrets.consent_keys.origin", &one.origin),
                 purpose: one.purpose,
                 id,
                 key: Secret(key),
@@ -118,7 +118,7 @@ pub(super) fn read_imported_secrets(
 }
 
 /// Reads a credential's ID and usage data, which only imports may set.
-fn read_metadata(
+fn read_credential_metadata(
     check: &mut Check,
     path: &str,
     message: &v1::Credential,
@@ -130,7 +130,7 @@ fn read_metadata(
         one.id = id.unwrap_or(one.id);
     }
     let mut moment = |field: &str, time: Option<Timestamp>| {
-        time.and_then(|time| time::millis(check, &format!("{path}.{field}"), time))
+        time.and_then(|time| time::read_timestamp_ms(check, &format!("{path}.{field}"), time))
     };
     if let (CredentialValue::RecoveryCodes(codes), Some(v1::credential::Value::RecoveryCodes(given))) =
         (&mut one.new.value, &message.value)
@@ -146,6 +146,6 @@ fn read_metadata(
     }
 }
 
-fn read_origin(check: &mut Check, field: &str, ids: &[String]) -> Origin {
+fn read_origin_account_ids(check: &mut Check, field: &str, ids: &[String]) -> Origin {
     ids.iter().filter_map(|id| check.account_id(field, id)).collect()
 }

@@ -29,7 +29,7 @@ pub fn duration_ms(ms: u64) -> prost_types::Duration {
 }
 
 /// Checks that protobuf allows the instant, and returns it as (seconds, nanoseconds).
-pub fn read_exact_time(
+pub fn read_seconds_and_nanos(
     check: &mut Check,
     field: &str,
     timestamp: prost_types::Timestamp,
@@ -45,8 +45,8 @@ pub fn read_exact_time(
 }
 
 /// Reads an instant since the Unix epoch, truncated to milliseconds.
-pub fn millis(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<Millis> {
-    let (seconds, nanos) = read_exact_time(check, field, timestamp)?;
+pub fn read_timestamp_ms(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<Millis> {
+    let (seconds, nanos) = read_seconds_and_nanos(check, field, timestamp)?;
     match u64::try_from(seconds) {
         Ok(seconds) => Some(Millis(seconds * 1_000 + nanos as u64 / 1_000_000)),
         Err(_) => {
@@ -83,7 +83,7 @@ mod tests {
     fn instants_survive_to_the_millisecond() {
         for ms in [0, 1, 999, 1_000, 1_700_000_000_123, 253_402_300_799_999] {
             let mut check = Check::new();
-            assert_eq!(millis(&mut check, "t", timestamp(Millis(ms))), Some(Millis(ms)));
+            assert_eq!(read_timestamp_ms(&mut check, "t", timestamp(Millis(ms))), Some(Millis(ms)));
         }
     }
 
@@ -92,7 +92,7 @@ mod tests {
         for (seconds, nanos) in [(i64::MIN, 0), (i64::MAX, 0), (0, -1), (0, 1_000_000_000), (-1, 0)] {
             let mut check = Check::new();
             assert_eq!(
-                millis(&mut check, "t", prost_types::Timestamp { seconds, nanos }),
+                read_timestamp_ms(&mut check, "t", prost_types::Timestamp { seconds, nanos }),
                 None
             );
             assert!(check.finish(Some(())).is_err());

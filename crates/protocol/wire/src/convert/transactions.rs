@@ -12,7 +12,7 @@ use prost_types::{Duration, Timestamp};
 
 pub use self::sessions::{end_session, rotate_session, slide_session};
 pub use self::transact::{batch_transact, transact};
-use super::check::{Check, etag};
+use super::check::{Check, optional_etag};
 use super::mutations::{AccountChoice, WriteRequest};
 use super::read_mask::read_mask;
 use super::time;
@@ -31,7 +31,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
             ItemValue::Data(Default::default())
         }
     };
-    let condition = match (etag(message.etag), message.if_absent) {
+    let condition = match (optional_etag(message.etag), message.if_absent) {
         (None, false) => ItemCondition::Any,
         (None, true) => ItemCondition::Absent,
         (Some(etag), if_absent) => {
@@ -45,7 +45,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
     let action = ItemAction::Put {
         value,
         expiry: read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
-        restored: restored.and_then(|time| time::millis(&mut check, "restored_update_time", time)),
+        restored: restored.and_then(|time| time::read_timestamp_ms(&mut check, "restored_update_time", time)),
         stamp: read_session_stamp(&mut check, StepPath::Alone, &message.session_stamp),
         is_login: false,
     };
@@ -83,7 +83,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
         expiry
     };
     let action = build_update_action(&mut check, StepPath::Alone, value, expiry);
-    let condition = etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
+    let condition = optional_etag(message.etag).map_or(ItemCondition::Any, ItemCondition::Etag);
     single_step_transaction(
         check,
         named,
@@ -98,7 +98,7 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
 pub fn delete_item(message: v1::DeleteItemRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
-    let condition = match etag(message.etag) {
+    let condition = match optional_etag(message.etag) {
         Some(etag) => ItemCondition::Etag(etag),
         None if message.allow_missing => ItemCondition::Any,
         None => ItemCondition::Present,
@@ -170,7 +170,7 @@ pub fn delete_collection(message: v1::DeleteCollectionRequest) -> Result<WriteRe
 }
 
 /// Parses the session that a login creates, as a transaction.
-pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Transaction {
+pub(super) fn read_login_session(check: &mut Check, message: v1::LoginSession) -> Transaction {
     use v1::login_session::Value;
     let (path, collection, key) = (StepPath::Session, message.collection, message.key);
     check.check_collection_name("session.collection", &collection);
@@ -195,7 +195,7 @@ pub(super) fn read_session(check: &mut Check, message: v1::LoginSession) -> Tran
             is_login: false,
         },
     };
-    check_value(check, &step);
+    check_item_value(check, &step);
     Transaction {
         steps: vec![step],
         ..Transaction::default()
@@ -224,7 +224,7 @@ fn single_step_transaction(
             condition,
             action,
         };
-        check_value(&mut check, &step);
+        check_item_value(&mut check, &step);
         Some(WriteRequest {
             realm,
             account,
@@ -262,7 +262,7 @@ fn read_session_stamp(check: &mut Check, path: StepPath, text: &str) -> Option<S
 }
 
 /// Checks the rules for values that apply in every collection.
-fn check_value(check: &mut Check, step: &ItemStep) {
+fn check_item_value(check: &mut Check, step: &ItemStep) {
     let Some(value) = step.value() else { return };
     let field = || step.value_field();
     let bytes = value.as_bytes().len();
@@ -284,7 +284,7 @@ fn read_expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: O
     let read = match (ttl, time) {
         (None, None) => None,
         (Some(ttl), None) => read_ttl_ms(check, &path.field("ttl"), ttl).map(Expiry::After),
-        (None, Some(time)) => time::millis(check, &path.field("expire_time"), time).map(Expiry::At),
+        (None, Some(time)) => time::read_timestamp_ms(check, &path.field("expire_time"), time).map(Expiry::At),
         (Some(_), Some(_)) => {
             check.wrong(path.field("ttl"), "cannot be set together with `expire_time`");
             None

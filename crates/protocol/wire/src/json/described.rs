@@ -37,9 +37,9 @@ impl Method {
 /// Converts a message to JSON, even if a field mask has a path with no camelCase spelling.
 fn to_json(mut message: DynamicMessage) -> Option<Value> {
     serde_json::to_value(&message).ok().or_else(|| {
-        masks::rewrite_message(&mut message, masks::escape);
+        masks::rewrite_masks_in_message(&mut message, masks::escape_underscores);
         let mut json = serde_json::to_value(&message).ok()?;
-        masks::rewrite_json(&mut json, &message.descriptor(), masks::unescape);
+        masks::rewrite_masks_in_json(&mut json, &message.descriptor(), masks::unescape_underscores);
         Some(json)
     })
 }

@@ -15,28 +15,28 @@ const ESCAPED_UNDERSCORE: &str = "\0";
 type RewriteFn = fn(&str) -> String;
 
 /// Replaces the underscores of a mask by the placeholder.
-pub(super) fn escape(text: &str) -> String {
+pub(super) fn escape_underscores(text: &str) -> String {
     text.replace('_', ESCAPED_UNDERSCORE)
 }
 
-/// Undoes [`escape`].
-pub(super) fn unescape(text: &str) -> String {
+/// Undoes [`escape_underscores`].
+pub(super) fn unescape_underscores(text: &str) -> String {
     text.replace(ESCAPED_UNDERSCORE, "_")
 }
 
 /// Rewrites all field masks in the JSON of a message of this type.
-pub(super) fn rewrite_json(json: &mut Value, message: &MessageDescriptor, change: RewriteFn) {
+pub(super) fn rewrite_masks_in_json(json: &mut Value, message: &MessageDescriptor, change: RewriteFn) {
     match json {
         Value::String(text) if message.full_name() == MASK_TYPE => *text = change(text),
         Value::Array(values) => values
             .iter_mut()
-            .for_each(|value| rewrite_json(value, message, change)),
+            .for_each(|value| rewrite_masks_in_json(value, message, change)),
         Value::Object(fields) => {
             for (name, value) in fields {
                 let field = message.get_field_by_json_name(name);
                 let field = field.or_else(|| message.get_field_by_name(name));
                 if let Some(Kind::Message(inner)) = field.map(|field| field.kind()) {
-                    rewrite_json(value, &inner, change);
+                    rewrite_masks_in_json(value, &inner, change);
                 }
             }
         }
@@ -45,7 +45,7 @@ pub(super) fn rewrite_json(json: &mut Value, message: &MessageDescriptor, change
 }
 
 /// Rewrites all field masks in a message.
-pub(super) fn rewrite_message(message: &mut DynamicMessage, change: RewriteFn) {
+pub(super) fn rewrite_masks_in_message(message: &mut DynamicMessage, change: RewriteFn) {
     use prost_reflect::Value::{List, Message, String};
     let is_mask = message.descriptor().full_name() == MASK_TYPE;
     for (_, value) in message.fields_mut() {
@@ -56,7 +56,7 @@ pub(super) fn rewrite_message(message: &mut DynamicMessage, change: RewriteFn) {
         for value in values {
             match value {
                 String(path) if is_mask => *path = change(path),
-                Message(inner) => rewrite_message(inner, change),
+                Message(inner) => rewrite_masks_in_message(inner, change),
                 _ => {}
             }
         }

@@ -7,20 +7,20 @@ use std::fmt;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
 /// The prefix of the error message. The duplicate key follows in quotes.
-pub(super) const DUPLICATE_KEY: &str = "duplicate name";
+pub(super) const DUPLICATE_KEY_ERROR_PREFIX: &str = "duplicate name";
 
 /// Any JSON whose objects have no duplicate keys.
 pub(super) struct UniqueKeys;
 
 impl<'de> Deserialize<'de> for UniqueKeys {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(UniqueVisitor)
+        deserializer.deserialize_any(UniqueKeysVisitor)
     }
 }
 
-struct UniqueVisitor;
+struct UniqueKeysVisitor;
 
-impl<'de> Visitor<'de> for UniqueVisitor {
+impl<'de> Visitor<'de> for UniqueKeysVisitor {
     type Value = UniqueKeys;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,7 +31,7 @@ impl<'de> Visitor<'de> for UniqueVisitor {
         let mut names = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
             if names.contains(&name) {
-                return Err(A::Error::custom(format_args!("{DUPLICATE_KEY} '{name}'")));
+                return Err(A::Error::custom(format_args!("{DUPLICATE_KEY_ERROR_PREFIX} '{name}'")));
             }
             names.insert(name);
             map.next_value::<UniqueKeys>()?;

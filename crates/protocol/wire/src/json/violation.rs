@@ -7,7 +7,7 @@ use holdfast_types::FieldViolation;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use serde_path_to_error::{Path, Segment};
 
-use super::unique::DUPLICATE_KEY;
+use super::unique::DUPLICATE_KEY_ERROR_PREFIX;
 use crate::status::{MESSAGE, Problem};
 
 /// The type that the JSON value at some path must have.
@@ -39,7 +39,7 @@ pub(super) fn to_problem(request: &MessageDescriptor, path: &Path, error: &serde
         "is not a field of this message".to_owned()
     } else if let Some(choice) = quoted_word_after(&said, "multiple fields provided for oneof") {
         expected.describe_oneof(choice)
-    } else if let Some(name) = quoted_word_after(&said, DUPLICATE_KEY) {
+    } else if let Some(name) = quoted_word_after(&said, DUPLICATE_KEY_ERROR_PREFIX) {
         push_segment(&mut field, name);
         "occurs twice".to_owned()
     } else {

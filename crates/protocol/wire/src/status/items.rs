@@ -6,7 +6,7 @@ use holdfast_types::{ItemObstacle, Refusal};
 use super::{Problem, Reason};
 
 /// The metadata key for the path of a field.
-const FIELD_KEY: &str = "field";
+const FIELD_PATH_METADATA_KEY: &str = "field";
 
 impl Problem {
     /// The error for a read of items whose account is absent, purged or merged.
@@ -109,7 +109,7 @@ pub(super) fn transaction_part_error(part: u32, refusal: &Refusal, operation: &O
     };
     let fields = problem.violations.iter_mut().map(|one| &mut one.field);
     for text in fields
-        .chain(problem.metadata.get_mut(FIELD_KEY))
+        .chain(problem.metadata.get_mut(FIELD_PATH_METADATA_KEY))
         .chain([&mut problem.message])
     {
         text.insert_str(0, &format!("parts[{part}]."));
@@ -120,7 +120,7 @@ pub(super) fn transaction_part_error(part: u32, refusal: &Refusal, operation: &O
 /// Names the field of the request that a refusal is about.
 fn with_field_path(field: &str, mut problem: Problem) -> Problem {
     problem.message = format!("{field}: {}", problem.message);
-    problem.fact(FIELD_KEY, field)
+    problem.fact(FIELD_PATH_METADATA_KEY, field)
 }
 
 /// The path of the request field to report if a transaction would add too many items.

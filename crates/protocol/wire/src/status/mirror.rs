@@ -22,7 +22,7 @@ pub(super) fn mirror_mismatch_error() -> Problem {
 }
 
 /// The prefix of a description that lists which subfields of a field differ.
-const PATHS_PREFIX: &str = "differs in ";
+const DIFFERING_PATHS_PREFIX: &str = "differs in ";
 
 /// The field that a path such as `credentials.display_name` is a part of.
 fn top_level_field(path: &str) -> &str {
@@ -36,7 +36,7 @@ pub(super) fn account_differs_error(paths: &[String]) -> Problem {
     let violation = |paths: &[String]| match top_level_field(&paths[0]) {
         // A path to the whole field sorts before those of its subfields, and covers them.
         field if paths[0] == field => FieldViolation::new(field, "differs"),
-        field => FieldViolation::new(field, format!("{PATHS_PREFIX}{}", paths.join(", "))),
+        field => FieldViolation::new(field, format!("{DIFFERING_PATHS_PREFIX}{}", paths.join(", "))),
     };
     let by_field = paths.chunk_by(|one, next| top_level_field(one) == top_level_field(next));
     Problem {
@@ -49,6 +49,6 @@ pub(super) fn account_differs_error(paths: &[String]) -> Problem {
 /// It lists subfields where the result names them, and whole fields otherwise.
 pub fn differing_paths(result: &v1::ImportItemResult) -> String {
     let violations = result.violations.iter();
-    let paths = violations.map(|one| one.description.strip_prefix(PATHS_PREFIX).unwrap_or(&one.field));
+    let paths = violations.map(|one| one.description.strip_prefix(DIFFERING_PATHS_PREFIX).unwrap_or(&one.field));
     paths.collect::<Vec<_>>().join(", ")
 }

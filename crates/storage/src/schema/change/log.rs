@@ -14,7 +14,7 @@ use crate::schema::{Damaged, bootstrap};
 /// Number of index ranges into which the change log is split to estimate its size.
 const SIZE_ESTIMATE_RANGES: u64 = 64;
 /// Minimum number of rows that are read to estimate the size of a range of the change log.
-const SAMPLE_ROWS: usize = 16;
+const SIZE_SAMPLE_ROWS_MIN: usize = 16;
 
 /// A shard's change log in one view.
 pub struct ChangeLog<'v> {
@@ -71,7 +71,7 @@ impl<'v> ChangeLog<'v> {
         if floor == 0 {
             return Ok(Millis(0));
         }
-        let oldest = match bootstrap::stamp(self.view)? {
+        let oldest = match bootstrap::bootstrap_stamp(self.view)? {
             Some(loaded) if floor == bootstrap::BULK_LOAD_LOG_INDEX + 1 => loaded,
             _ => self
                 .first_from(floor)?
@@ -171,7 +171,7 @@ impl<'v> ChangeLog<'v> {
             let row = row?;
             let index = decode_position(&row)?.index;
             // End the sample only between log entries, because one entry may have many changes.
-            if count >= SAMPLE_ROWS && index != last {
+            if count >= SIZE_SAMPLE_ROWS_MIN && index != last {
                 let sampled = last - indexes.start + 1;
                 let all = u128::from(bytes) * u128::from(indexes.end - indexes.start) / u128::from(sampled);
                 return Ok(u64::try_from(all).unwrap_or(u64::MAX));
@@ -214,7 +214,7 @@ impl<'v> ChangeLog<'v> {
                         break;
                     }
                     if matches(&row) {
-                        return Ok(to_search_result(row));
+                        return Ok(found_change_with_previous(row));
                     }
                 }
                 Ok(Found::Expired)
@@ -229,7 +229,7 @@ impl<'v> ChangeLog<'v> {
                 for (read, row) in (1..).zip(rows) {
                     let row = read_row(&row?)?;
                     if matches(&row) {
-                        return Ok(to_search_result(row));
+                        return Ok(found_change_with_previous(row));
                     }
                     if read >= rows_max {
                         last = Some(row);
@@ -270,7 +270,7 @@ fn decode_position((key, value): &Row) -> Result<Place, Damaged> {
     })
 }
 
-fn to_search_result(row: ChangeRow) -> Found {
+fn found_change_with_previous(row: ChangeRow) -> Found {
     let event = &row.event.value;
     let older = match event.previous {
         Some(stamp) => Some(PreviousChangeLocation::At(stamp)),

@@ -77,7 +77,7 @@ pub fn scan<'v>(
     let read = move |met| decode_scanned_item(view, keys, realm, met);
     let (mut from, mut end, descending) = match scope {
         Scope::Realm => return Box::new(slotted::scan(view, FAMILY, realm.number, after).map(read)),
-        Scope::Accounts => return Box::new(scan_accounts(view, realm, after).map(read)),
+        Scope::Accounts => return Box::new(scan_account_rows(view, realm, after).map(read)),
         Scope::Account(id) | Scope::AccountBackwards(id) => {
             let prefix = credential::auxiliary_key(realm, id, SUFFIX);
             (
@@ -121,7 +121,7 @@ fn prefix_end(prefix: &[u8]) -> Bytes {
 }
 
 /// The rows of all accounts. Skips the realm's own items, which may be far more numerous.
-fn scan_accounts<'v>(
+fn scan_account_rows<'v>(
     view: &'v dyn View,
     realm: &Realm,
     after: Option<Bytes>,
@@ -210,7 +210,7 @@ pub fn scan_collections_in_use(
 ) -> Result<Option<Bytes>, EngineError> {
     const ROWS_MAX: usize = 2_048;
     let mut read_bytes = 0;
-    for (count, met) in (1..).zip(scan_accounts(view, realm, after)) {
+    for (count, met) in (1..).zip(scan_account_rows(view, realm, after)) {
         let position = match met? {
             ScannedRow::Own((position, value)) => {
                 if RowKind::Inventory.has_key(&position) {

@@ -156,7 +156,7 @@ fn named_account(id: &str, name: &str) -> Account {
     Account {
         revision: 2,
         display_name: name.into(),
-        ..arbitrary::plain_account(id)
+        ..arbitrary::minimal_account(id)
     }
 }
 

@@ -4,7 +4,7 @@ use holdfast_accounts::{ConsumedLoginProof, Login, Operation, UsedCredential};
 use holdfast_types::Rejection;
 
 use super::read_credential_id;
-use crate::convert::check::{Check, etag};
+use crate::convert::check::{Check, optional_etag};
 use crate::convert::mutations::{WriteRequest, build_request};
 use crate::convert::{time, transactions};
 use crate::v1;
@@ -21,12 +21,12 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
     let mut check = Check::new();
     let session = if message.result() == v1::LoginResult::Success {
         let session = check.required("session", message.session);
-        session.map(|session| transactions::read_session(&mut check, session))
+        session.map(|session| transactions::read_login_session(&mut check, session))
     } else {
         // A failed login must always be counted, so its other fields are dropped instead of
         // validated. An attacker may control some of those fields.
         (message.password, message.used) = (None, None);
-        (message.session).map(|session| transactions::read_session(&mut Check::new(), session))
+        (message.session).map(|session| transactions::read_login_session(&mut Check::new(), session))
     };
     let more = Login {
         password: (message.password).and_then(|used| read_used_credential(&mut check, Used::Password(used))),
@@ -65,7 +65,7 @@ fn read_login(
         }
     };
     let time = match message.time {
-        Some(timestamp) => time::millis(&mut check, "time", timestamp).map(Some),
+        Some(timestamp) => time::read_timestamp_ms(&mut check, "time", timestamp).map(Some),
         None => Some(None),
     };
     let used = match message.used {
@@ -115,7 +115,7 @@ fn read_used_credential(check: &mut Check, used: Used) -> Option<UsedCredential>
     };
     Some(UsedCredential {
         id: read_credential_id(check, &format!("{path}.credential_id"), &id)?,
-        etag: etag(expected),
+        etag: optional_etag(expected),
         what,
     })
 }

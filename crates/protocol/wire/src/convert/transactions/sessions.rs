@@ -14,12 +14,12 @@ use crate::v1;
 pub fn slide_session(message: v1::SlideSessionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
-    require_account(&mut check, "name", named.as_ref());
+    reject_account_wildcard(&mut check, "name", named.as_ref());
     if message.etag.is_empty() {
         check.wrong("etag", "is required");
     }
     let checked = check.required("check_time", message.check_time);
-    let checked = checked.and_then(|time| time::millis(&mut check, "check_time", time));
+    let checked = checked.and_then(|time| time::read_timestamp_ms(&mut check, "check_time", time));
     let action = ItemAction::Session(SessionAction::Slide(checked.unwrap_or_default()));
     let condition = ItemCondition::Etag(message.etag);
     single_step_transaction(check, named, condition, action, &message.request_id, None)
@@ -53,7 +53,7 @@ pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest,
 pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("parent", &message.parent);
-    require_account(&mut check, "parent", named.as_ref());
+    reject_account_wildcard(&mut check, "parent", named.as_ref());
     let action = ItemAction::Session(SessionAction::End {
         id: SessionId::parse(&message.session_id),
         key: None,
@@ -69,7 +69,7 @@ pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejec
     )
 }
 
-fn require_account(check: &mut Check, field: &str, named: Option<&(RealmId, ItemKey)>) {
+fn reject_account_wildcard(check: &mut Check, field: &str, named: Option<&(RealmId, ItemKey)>) {
     if named.is_some_and(|(_, key)| key.account.is_realm()) {
         check.wrong(field, "must have the session's account in place of `-`");
     }

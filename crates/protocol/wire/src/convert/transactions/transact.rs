@@ -10,10 +10,10 @@ use holdfast_accounts::{
 };
 use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, Rejection};
 
-use super::{build_update_action, check_value, read_expiry, read_session_stamp};
+use super::{build_update_action, check_item_value, read_expiry, read_session_stamp};
 use crate::convert::accounts::read_new_account;
 use crate::convert::batch::check_batch_size;
-use crate::convert::check::{Check, etag};
+use crate::convert::check::{Check, optional_etag};
 use crate::convert::mutations::{self, AccountChoice, WriteRequest};
 use crate::convert::read_mask::read_mask;
 use crate::status::MESSAGE;
@@ -23,16 +23,16 @@ use crate::v1;
 pub fn transact(mut message: v1::TransactRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let (realm, account, transaction, field) = if message.parts.is_empty() && message.parent.is_empty() {
-        let (realm, account) = check.owner_name("name", &message.name).unzip();
-        let transaction = read_single_account(&mut check, realm.as_ref(), &mut message);
+        let (realm, account) = check.item_owner_name("name", &message.name).unzip();
+        let transaction = read_single_account_transaction(&mut check, realm.as_ref(), &mut message);
         if let Some((owner, transaction)) = account.as_ref().zip(transaction.as_ref()) {
-            check_owner(&mut check, owner, transaction);
+            reject_account_fields_for_realm_owner(&mut check, owner, transaction);
         }
         (realm, account, transaction, "writes")
     } else {
         let realm = check.realm_name("parent", &message.parent);
         let account = id_of_new_account(&mut check, &message.parts);
-        let transaction = read_parts(&mut check, realm.as_ref(), &mut message);
+        let transaction = read_multi_account_transaction(&mut check, realm.as_ref(), &mut message);
         (realm, account, transaction, "parts")
     };
     if let Some(transaction) = &transaction {
@@ -73,7 +73,7 @@ pub fn batch_transact(
     Ok(message.transactions.into_iter().map(read).collect())
 }
 
-fn read_single_account(
+fn read_single_account_transaction(
     check: &mut Check,
     realm: Option<&RealmId>,
     message: &mut v1::TransactRequest,
@@ -115,7 +115,7 @@ fn read_single_account(
 /// Parses a transaction on several accounts, with one part per account. Such a request has no
 /// `name` field. So an earlier release, which does not support parts, rejects the request instead
 /// of applying it partially.
-fn read_parts(
+fn read_multi_account_transaction(
     check: &mut Check,
     realm: Option<&RealmId>,
     message: &mut v1::TransactRequest,
@@ -152,7 +152,7 @@ fn read_parts(
         if let Some(new) = message.new_account.take() {
             return Some(read_account_creation_part(check, new, message));
         }
-        let (its_realm, account) = check.owner_name("name", &message.name)?;
+        let (its_realm, account) = check.item_owner_name("name", &message.name)?;
         if realm.is_some_and(|realm| *realm != its_realm) {
             check.wrong(
                 "name",
@@ -160,7 +160,7 @@ fn read_parts(
             );
         }
         let transaction = read_part(check, message);
-        check_owner(check, &account, &transaction);
+        reject_account_fields_for_realm_owner(check, &account, &transaction);
         Some(Part {
             account: Some(account),
             transaction,
@@ -168,7 +168,7 @@ fn read_parts(
     };
     let parts = (0..)
         .zip(parts)
-        .map(|(at, message)| check.in_element("parts", at, |check| read(check, message)));
+        .map(|(at, message)| check.read_list_element("parts", at, |check| read(check, message)));
     Some(Transaction {
         parts: parts.collect::<Option<_>>()?,
         ..Transaction::default()
@@ -210,7 +210,7 @@ fn read_account_creation_part(check: &mut Check, new: v1::NewAccount, mut rest: 
     }
 }
 
-fn check_owner(check: &mut Check, owner: &AccountId, transaction: &Transaction) {
+fn reject_account_fields_for_realm_owner(check: &mut Check, owner: &AccountId, transaction: &Transaction) {
     if owner.is_realm()
         && (transaction.changes_account() || transaction.needs_active || transaction.etag.is_some())
     {
@@ -253,7 +253,7 @@ fn check_transaction(check: &mut Check, field: &str, transaction: &Transaction) 
 /// Reads all fields of a part except its name.
 fn read_part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     let account = message.account.unwrap_or_default();
-    let update = mutations::read_update(
+    let update = mutations::read_account_update(
         check,
         &account,
         message.update_mask,
@@ -261,7 +261,7 @@ fn read_part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
         message.remove_attributes,
     );
     Transaction {
-        etag: etag(message.account_etag),
+        etag: optional_etag(message.account_etag),
         needs_active: message.conditions.iter().any(is_account_condition),
         update: (update != Update::default()).then(|| Box::new(update)),
         steps: read_steps(check, message.conditions, message.writes),
@@ -285,7 +285,7 @@ fn read_steps(
     steps.extend((0..).zip(writes).map(|(at, one)| read_write(check, at, one)));
     let mut written = BTreeSet::new();
     for step in &steps[first_write..] {
-        check_value(check, step);
+        check_item_value(check, step);
         if !written.insert(&step.place) {
             check.wrong(step.path.field("key"), "is written twice in this transaction");
         }
