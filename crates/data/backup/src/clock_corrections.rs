@@ -32,7 +32,7 @@ impl LogArchive {
     ///
     /// # Errors
     /// If a file cannot be read.
-    pub async fn corrections(
+    pub async fn read_clock_corrections(
         &self,
         files: &[LogFile],
         keys: &Keys,
@@ -64,7 +64,7 @@ impl LogArchive {
     /// If a file cannot be read, or the log ends before that time after a correction.
     pub async fn resolve_point_in_time(&self, time: Millis, keys: &Keys) -> Result<PointInTime, BackupError> {
         let files = self.files().await?;
-        let ArchivedCorrections { corrections, eras } = self.corrections(&files, keys).await?;
+        let ArchivedCorrections { corrections, eras } = self.read_clock_corrections(&files, keys).await?;
         let (Some(&(second_era, _)), Some(first), Some(last)) = (eras.first(), files.first(), files.last())
         else {
             return Ok(PointInTime::Time(time));

@@ -14,7 +14,7 @@ use holdfast_types::Millis;
 use crate::log_archive::LOG_PREFIX;
 use crate::{BackupError, Place, ledger};
 
-const DIRECTORY_PREFIX: &str = "founding-";
+const RESERVED_ID_DIRECTORY_PREFIX: &str = "founding-";
 
 impl Place {
     /// Whether the backup location has any file of the cluster with this id.
@@ -22,9 +22,9 @@ impl Place {
     /// # Errors
     /// If the backup location cannot be reached.
     pub async fn knows(&self, cluster_id: &str) -> Result<bool, BackupError> {
-        for prefix in [DIRECTORY_PREFIX, LOG_PREFIX, ledger::DIRECTORY] {
+        for prefix in [RESERVED_ID_DIRECTORY_PREFIX, LOG_PREFIX, ledger::LEDGER_DIRECTORY_PREFIX] {
             let directory = format!("{prefix}{cluster_id}");
-            if self.store.any_file(&directory).await?.is_some() {
+            if self.store.find_any_file(&directory).await?.is_some() {
                 return Ok(true);
             }
         }
@@ -50,7 +50,7 @@ impl Place {
 
     /// The cluster ids that are reserved in this backup location.
     pub(crate) async fn reserved_ids(&self) -> Result<Vec<String>, BackupError> {
-        self.subdirectories(DIRECTORY_PREFIX).await
+        self.subdirectories(RESERVED_ID_DIRECTORY_PREFIX).await
     }
 
     /// The ids of the clusters that were bootstrapped after this time.
@@ -71,7 +71,7 @@ impl Place {
     /// The bootstraps that have reserved this cluster ID. There is more than one only if they
     /// raced.
     pub async fn bootstraps(&self, cluster_id: &str) -> Result<Vec<BootstrapId>, BackupError> {
-        let files = self.files(&format!("{DIRECTORY_PREFIX}{cluster_id}")).await?;
+        let files = self.files(&format!("{RESERVED_ID_DIRECTORY_PREFIX}{cluster_id}")).await?;
         Ok(files
             .iter()
             .filter_map(|file| parse_reservation_file_name(file))
@@ -80,7 +80,7 @@ impl Place {
 
     /// Reserves this cluster id for a bootstrap.
     pub async fn reserve_id(&self, cluster_id: &str, founding: BootstrapId) -> Result<(), BackupError> {
-        let (directory, text) = (format!("{DIRECTORY_PREFIX}{cluster_id}"), format!("{founding}\n"));
+        let (directory, text) = (format!("{RESERVED_ID_DIRECTORY_PREFIX}{cluster_id}"), format!("{founding}\n"));
         self.store
             .write(&directory, &reservation_file_name(founding), text.into())
             .await

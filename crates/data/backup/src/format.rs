@@ -9,10 +9,10 @@ use holdfast_types::Feature;
 
 /// The newest format that this release reads. The number rises only if older releases could no
 /// longer read the files. New fields do not need a new number, because unknown fields are ignored.
-pub(crate) const FORMAT_MAX: u32 = Format::Compressed as u32;
+pub(crate) const FORMAT_VERSION_MAX: u32 = Format::Compressed as u32;
 /// The maximum uncompressed size of one part of a file, and of a whole log file. No writer exceeds
 /// it.
-pub(crate) const PLAIN_BYTES_MAX: u64 = 256 << 20;
+pub(crate) const UNCOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 /// Number of parts that are compressed or decompressed at the same time.
 pub(crate) const CONCURRENT_PARTS_MAX: usize = 8;
 /// zstd's default level. On account data, the output of level 1 is 4 % larger, and that of level 6
@@ -38,16 +38,16 @@ impl Format {
         }
     }
 
-    /// The format with this number, which is not above [`FORMAT_MAX`].
+    /// The format with this number, which is not above [`FORMAT_VERSION_MAX`].
     pub(crate) fn from_number(number: u32) -> Self {
         match number {
-            ..FORMAT_MAX => Format::Plain,
-            FORMAT_MAX.. => Format::Compressed,
+            ..FORMAT_VERSION_MAX => Format::Plain,
+            FORMAT_VERSION_MAX.. => Format::Compressed,
         }
     }
 
     /// Compresses a part, if this format is compressed.
-    pub(crate) fn pack(self, part: Bytes) -> Bytes {
+    pub(crate) fn compress(self, part: Bytes) -> Bytes {
         if self == Format::Plain {
             return part;
         }
@@ -62,7 +62,7 @@ impl Format {
     ///
     /// # Errors
     /// If a part is invalid. A size above the limit is refused before memory is allocated.
-    pub(crate) fn unpack(self, parts: &[Bytes]) -> Result<Bytes, String> {
+    pub(crate) fn decompress(self, parts: &[Bytes]) -> Result<Bytes, String> {
         if self == Format::Plain {
             return Ok(match parts {
                 [only] => only.clone(),
@@ -74,9 +74,9 @@ impl Format {
         let total = sizes
             .iter()
             .fold(0, |total: u64, size| total.saturating_add(*size));
-        if total > PLAIN_BYTES_MAX {
+        if total > UNCOMPRESSED_BYTES_MAX {
             return Err(format!(
-                "it would take {total} bytes of memory, and the limit is {PLAIN_BYTES_MAX}"
+                "it would take {total} bytes of memory, and the limit is {UNCOMPRESSED_BYTES_MAX}"
             ));
         }
         let mut plain = vec![0; total as usize];
@@ -112,9 +112,9 @@ mod tests {
     #[test]
     fn parts_shrink_and_return() {
         let parts = ["lovelace".repeat(1_000), String::new(), "ada".into()];
-        let packed = parts.clone().map(|part| FORMAT.pack(part.into()));
+        let packed = parts.clone().map(|part| FORMAT.compress(part.into()));
         assert!(packed[0].len() < 100);
-        assert_eq!(FORMAT.unpack(&packed).unwrap(), parts.concat());
+        assert_eq!(FORMAT.decompress(&packed).unwrap(), parts.concat());
     }
 
     /// A zstd frame whose header claims this size, with one block that repeats a byte 1,000 times.
@@ -128,8 +128,8 @@ mod tests {
 
     #[test]
     fn a_wrong_or_huge_size_is_refused() {
-        assert_eq!(FORMAT.unpack(&[zstd_frame(1_000)]).unwrap(), "x".repeat(1_000));
-        let half = zstd_frame(PLAIN_BYTES_MAX / 2 + 1);
+        assert_eq!(FORMAT.decompress(&[zstd_frame(1_000)]).unwrap(), "x".repeat(1_000));
+        let half = zstd_frame(UNCOMPRESSED_BYTES_MAX / 2 + 1);
         for (parts, why) in [
             (vec![zstd_frame(1 << 60)], "the limit is"),
             (vec![half.clone(), half], "the limit is"),
@@ -138,7 +138,7 @@ mod tests {
             (vec![zstd_frame(1_000).slice(..15)], "cannot be decompressed"),
             (vec![Bytes::from("plain text")], "not compressed"),
         ] {
-            let refused = FORMAT.unpack(&parts).unwrap_err();
+            let refused = FORMAT.decompress(&parts).unwrap_err();
             assert!(refused.contains(why), "{refused}");
         }
     }

@@ -28,10 +28,10 @@ use serde::{Deserialize, Serialize};
 pub use self::choice::{BackupQuery, ChosenBackup};
 pub use self::family::ClusterFamily;
 pub use self::fence::{Fence, FenceConfirmations, LiftFenceRequest};
-use self::file::Record;
+use self::file::GenerationFile;
 pub use self::liveness::Liveness;
-pub use self::removal::Removal;
-use self::revision::RevisedRecord;
+pub use self::removal::ClusterFileRemoval;
+use self::revision::RevisedProvenance;
 pub use self::summary::{Role, Summary};
 use crate::{BackupError, Keys, Place, RefusalKind};
 
@@ -87,9 +87,9 @@ struct FenceMarker {
 /// The files of one attempt to replace a cluster.
 #[derive(Default)]
 struct FenceAttempt {
-    claim: Record<FenceMarker>,
-    ready: Record<Provenance>,
-    lift: Record<FenceMarker>,
+    claim: GenerationFile<FenceMarker>,
+    ready: GenerationFile<Provenance>,
+    lift: GenerationFile<FenceMarker>,
 }
 
 impl FenceAttempt {
@@ -112,7 +112,7 @@ impl FenceAttempt {
 /// replaces it.
 struct GenerationFiles {
     place: Place,
-    origin: Record<Provenance>,
+    origin: GenerationFile<Provenance>,
     attempts: BTreeMap<u64, FenceAttempt>,
     /// How often the `origin` and `ready` files were corrected, in total. See `revision`.
     revisions: u64,
@@ -125,7 +125,7 @@ impl GenerationFiles {
         let directory = &format!("{DIRECTORY_PREFIX}{cluster_id}");
         let mut member = GenerationFiles {
             place: place.clone(),
-            origin: Record::Absent,
+            origin: GenerationFile::Absent,
             attempts: BTreeMap::new(),
             revisions: 0,
             doubted_states: BTreeMap::new(),
@@ -159,8 +159,8 @@ impl GenerationFiles {
         file: (&str, &str),
         names: &[String],
         keys: &Keys,
-    ) -> Result<Record<Provenance>, BackupError> {
-        let revised = RevisedRecord::read(&self.place, file, names, keys).await?;
+    ) -> Result<GenerationFile<Provenance>, BackupError> {
+        let revised = RevisedProvenance::read(&self.place, file, names, keys).await?;
         let id = revised.descent.value().map(|descent| descent.cluster_id.clone());
         self.revisions += revised.number;
         self.doubted_states.extend(id.zip(revised.distrust_reason));
@@ -169,14 +169,14 @@ impl GenerationFiles {
 
     /// The latest attempt to replace the cluster. Earlier attempts do not count, because a restore
     /// can begin a new attempt only after all earlier ones were lifted.
-    fn last(&self) -> Option<&FenceAttempt> {
+    fn last_fence_attempt(&self) -> Option<&FenceAttempt> {
         self.attempts.values().next_back()
     }
 
     /// A sort key for how complete these files are. If several backup locations have copies of
     /// them, the most complete copy is used.
-    fn completeness(&self) -> (usize, bool, bool, bool, u64) {
-        let has = |file: fn(&FenceAttempt) -> bool| self.last().is_some_and(file);
+    fn completeness_rank(&self) -> (usize, bool, bool, bool, u64) {
+        let has = |file: fn(&FenceAttempt) -> bool| self.last_fence_attempt().is_some_and(file);
         let (lift, ready) = (has(|one| one.lift.exists()), has(|one| one.ready.exists()));
         (
             self.attempts.len(),
@@ -189,7 +189,7 @@ impl GenerationFiles {
 
     /// The IDs of the replacement clusters whose fence on this cluster was lifted, each with the
     /// content of its `ready` file, if there is one.
-    fn lifted_successors(&self) -> impl Iterator<Item = (&String, Option<&Provenance>)> {
+    fn successors_with_lifted_fence(&self) -> impl Iterator<Item = (&String, Option<&Provenance>)> {
         let all = self.attempts.values();
         all.filter_map(|one| Some((&one.lift.trusted_value()?.cluster_id, one.ready.value())))
     }
@@ -215,10 +215,10 @@ impl Place {
         keys: &Keys,
     ) -> Result<Option<String>, BackupError> {
         let member = GenerationFiles::read(self, cluster_id, keys).await?;
-        let standing = member.last().and_then(FenceAttempt::active_fence);
-        let known = known.filter(|known| member.lifted_successors().all(|(id, _)| id != known));
+        let standing = member.last_fence_attempt().and_then(FenceAttempt::active_fence);
+        let known = known.filter(|known| member.successors_with_lifted_fence().all(|(id, _)| id != known));
         let found = standing.map(|one| one.cluster_id.as_str()).or(known);
-        match member.last().and_then(FenceAttempt::distrust_reason) {
+        match member.last_fence_attempt().and_then(FenceAttempt::distrust_reason) {
             Some(why) if found.is_none() => Err(RefusalKind::State.because(why, "")),
             _ => Ok(found.map(str::to_owned)),
         }
@@ -287,7 +287,7 @@ impl Generations {
         for id in place.subdirectories(DIRECTORY_PREFIX).await? {
             let member = GenerationFiles::read(&place, &id, &self.keys).await?;
             let known = self.members.get(&id);
-            if known.is_none_or(|known| known.completeness() < member.completeness()) {
+            if known.is_none_or(|known| known.completeness_rank() < member.completeness_rank()) {
                 self.members.insert(id, member);
             }
         }
@@ -297,7 +297,7 @@ impl Generations {
 
     /// Opens and adds a backup location that a generation record names. Returns the error, if that
     /// fails.
-    async fn add_location(&mut self, location: &str) -> Option<String> {
+    async fn open_and_add_place(&mut self, location: &str) -> Option<String> {
         if !self.failed.contains_key(location) {
             let opened = Place::open(location).map(|place| place.with_settings_of(self.places.first()));
             if let Err(error) = async { self.add_place(opened?).await }.await {
@@ -309,7 +309,7 @@ impl Generations {
 
     /// The cluster that has replaced this one and stopped its writes (fenced it).
     fn successor(&self, cluster_id: &str) -> Option<&Provenance> {
-        let standing = self.members.get(cluster_id)?.last()?.active_fence();
+        let standing = self.members.get(cluster_id)?.last_fence_attempt()?.active_fence();
         standing.filter(|one| Some(&one.cluster_id) != self.new_id.as_ref())
     }
 
@@ -323,7 +323,7 @@ impl Generations {
         let distrust_reason = self
             .members
             .get(cluster_id)
-            .and_then(|one| one.last()?.distrust_reason());
+            .and_then(|one| one.last_fence_attempt()?.distrust_reason());
         self.successor(cluster_id).is_none() && distrust_reason.is_none()
     }
 
@@ -338,7 +338,7 @@ impl Generations {
 
     /// Whether a restore with `--replace` or `--copy` has made this cluster, replaced it, or
     /// recorded a decision about it.
-    pub fn is_named_by_a_restore(&self, cluster_id: &str) -> bool {
+    pub fn is_in_any_provenance(&self, cluster_id: &str) -> bool {
         let origins = self.members.values().filter_map(|one| one.origin.trusted_value());
         self.fencing_successors().chain(origins).any(|one| {
             one.cluster_id == cluster_id
@@ -357,7 +357,7 @@ impl Generations {
     /// The clusters that this cluster is a test copy of. `None` if it is not a copy. A replacement
     /// cluster counts as a copy once its fence on the old cluster is lifted.
     pub fn originals_of_copy(&self, cluster_id: &str) -> Option<Vec<String>> {
-        let is_lifted = |one: &&GenerationFiles| one.lifted_successors().any(|(id, _)| id == cluster_id);
+        let is_lifted = |one: &&GenerationFiles| one.successors_with_lifted_fence().any(|(id, _)| id == cluster_id);
         if self.fencing_successors().any(|one| one.cluster_id == cluster_id) {
             return None;
         }
@@ -376,7 +376,7 @@ impl Generations {
         let lifted = self
             .members
             .values()
-            .flat_map(GenerationFiles::lifted_successors)
+            .flat_map(GenerationFiles::successors_with_lifted_fence)
             .map(|(id, _)| id);
         let all = self.members.keys().chain(lifted);
         all.filter(|id| self.originals_of_copy(id).is_some())
@@ -395,7 +395,7 @@ impl Generations {
             if let Some(why) = self
                 .members
                 .get(&old)
-                .and_then(|one| one.last()?.distrust_reason())
+                .and_then(|one| one.last_fence_attempt()?.distrust_reason())
             {
                 line.gaps
                     .push(format!("cluster {old} may have been replaced: {why}"));
@@ -436,7 +436,7 @@ impl Generations {
         let why = match &new.place {
             _ if has_origin(self) => return Ok(None),
             None => "it was restored without a location for its ledger".to_owned(),
-            Some(place) => match self.add_location(place).await {
+            Some(place) => match self.open_and_add_place(place).await {
                 Some(why) => format!("its backup location cannot be read: {why}"),
                 None => format!("{place} has nothing of it"),
             },
@@ -458,20 +458,20 @@ impl Generations {
                 .create(&directory, ORIGIN_FILE, content.into())
                 .await?;
         }
-        place.store.grant_access(&directory).await
+        place.store.grant_folder_owner_access(&directory).await
     }
 
     /// Corrects the restored log position in the file that [`Generations::write_origin`] wrote, if
     /// that position has changed.
     pub async fn revise_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
-        revision::revise_if_changed(place, (&directory, ORIGIN_FILE), descent, &self.keys).await
+        revision::write_revision_if_changed(place, (&directory, ORIGIN_FILE), descent, &self.keys).await
     }
 
     /// The origin record that an earlier attempt to restore the cluster `new_id` has stored. A
     /// later attempt can correct only the fields that describe the restored state.
     pub fn provenance_of_earlier_attempt(&self, new_id: &str) -> Option<&Provenance> {
-        let fences = self.members.values().filter_map(|one| one.last()?.active_fence());
+        let fences = self.members.values().filter_map(|one| one.last_fence_attempt()?.active_fence());
         let origins = self.members.values().filter_map(|one| one.origin.value());
         fences.chain(origins).find(|one| one.cluster_id == new_id)
     }

@@ -146,7 +146,7 @@ pub(crate) struct Decryptor {
 
 impl Decryptor {
     /// Decrypts the file with this number. `random` is the random part of its nonce.
-    pub(crate) fn open(&self, file: u32, random: u64, content: Bytes) -> Result<Bytes, BackupError> {
+    pub(crate) fn decrypt(&self, file: u32, random: u64, content: Bytes) -> Result<Bytes, BackupError> {
         let Some(ciphers) = &self.ciphers else {
             return Ok(content);
         };
@@ -240,7 +240,7 @@ mod tests {
         for _ in 0..2 {
             let open = |keys: Keys| {
                 let decryptor = keys.decryptor("it".into(), Some(&encryption), "3/40")?;
-                decryptor.open(1, 7, content.clone().into())
+                decryptor.decrypt(1, 7, content.clone().into())
             };
             assert_eq!(open(keys(["a", "b"])).unwrap(), &b"personal data"[..]);
             assert!(matches!(open(keys(["a", "c"])), Err(BackupError::Key(_))));

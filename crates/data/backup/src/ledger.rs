@@ -27,14 +27,14 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copier::LedgerCopier;
 pub use self::history::LedgerHistory;
-pub use self::later::{ErasureLineage, LaterErasures, LedgerProblem, StateScope};
+pub use self::later::{ErasureLineage, LaterErasures, LedgerProblem, AvailableState};
 pub use self::oldest_data::OldestBackupData;
 pub use self::predecessors::RelatedLedgerCursors;
 use crate::log_archive::{LogArchive, LogFile};
 use crate::{BackupError, Keys, Place};
 
-pub(crate) const DIRECTORY: &str = "erasures-";
-const END_FILE: &str = "end.json";
+pub(crate) const LEDGER_DIRECTORY_PREFIX: &str = "erasures-";
+const END_MARKER_FILE: &str = "end.json";
 
 /// The content of `end.json`: how far a ledger went when the leader last copied it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ pub(crate) struct EndMarker {
     last_stamp: u64,
     /// The log clock.
     pub(crate) time_ms: u64,
-    /// The fingerprint of the default realm, see [`origin_fingerprint`]. Release 0.3.0
+    /// The fingerprint of the default realm, see [`bootstrap_fingerprint`]. Release 0.3.0
     /// did not write it.
     #[serde(default)]
     origin: Option<String>,
@@ -85,8 +85,8 @@ pub(crate) struct EndMarker {
 
 impl EndMarker {
     /// Whether the ledger is known to belong to an unrelated cluster, given a state's
-    /// [`origin_fingerprint`].
-    fn has_other_origin(&self, origin: Option<&String>) -> bool {
+    /// [`bootstrap_fingerprint`].
+    fn is_from_other_bootstrap(&self, origin: Option<&String>) -> bool {
         self.origin
             .as_ref()
             .zip(origin)
@@ -96,7 +96,7 @@ impl EndMarker {
 
 /// Identifies the clusters that descend from one bootstrap, by the fingerprint of the default
 /// realm. Each bootstrap creates its own default realm, and restores keep it.
-fn origin_fingerprint(view: &dyn View) -> Result<Option<String>, BackupError> {
+fn bootstrap_fingerprint(view: &dyn View) -> Result<Option<String>, BackupError> {
     let first = realm::all(view).next().transpose().map_err(state_read_error)?;
     Ok(first.map(|realm| format!("{:x}", ledger::fingerprint(&realm.value))))
 }
@@ -145,7 +145,7 @@ impl Ledger {
     pub fn new(place: &Place, cluster_id: &str) -> Self {
         Ledger {
             place: place.clone(),
-            directory: format!("{DIRECTORY}{cluster_id}"),
+            directory: format!("{LEDGER_DIRECTORY_PREFIX}{cluster_id}"),
         }
     }
 
@@ -154,11 +154,11 @@ impl Ledger {
     }
 
     pub(crate) async fn read_end_marker(&self) -> Result<Option<EndMarker>, BackupError> {
-        let Some((text, written)) = self.place.store.read_newest(&self.directory, END_FILE).await? else {
+        let Some((text, written)) = self.place.store.read_newest(&self.directory, END_MARKER_FILE).await? else {
             return Ok(None);
         };
         let unreadable =
-            |error| BackupError::LedgerGap(format!("{}/{END_FILE} cannot be read: {error}", self.directory));
+            |error| BackupError::LedgerGap(format!("{}/{END_MARKER_FILE} cannot be read: {error}", self.directory));
         let end = serde_json::from_slice(&text).map_err(unreadable)?;
         Ok(Some(EndMarker { written, ..end }))
     }

@@ -20,7 +20,8 @@
 //!
 //! The backup location also has the erasure [`Ledger`], and the [`Generations`], which say which
 //! cluster has replaced which. The [`StopRecords`] say whether a cluster archived everything before
-//! it shut down, and its [`StartRecord`] has the restrictions that it was restored with.
+//! it shut down, and its [`InitialRestrictionsRecord`] has the restrictions that it was restored
+//! with.
 //!
 //! Only this crate knows the names and formats of these files. `holdfast-restore` makes a new
 //! cluster from them. It learns from [`ClusterFamily`] and [`Liveness`] which clusters are related
@@ -60,12 +61,12 @@ pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quot
 pub use format::Format;
 pub use generations::{
     BackupQuery, ChosenBackup, ClusterFamily, Fence, FenceConfirmations, Generations, LiftFenceRequest,
-    Liveness, Provenance, Removal, Role, Summary,
+    Liveness, Provenance, ClusterFileRemoval, Role, Summary,
 };
 pub use key::{Key, Keys};
 pub use ledger::{
     ErasureLineage, LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, OldestBackupData,
-    RelatedLedgerCursors, StateScope,
+    RelatedLedgerCursors, AvailableState,
 };
 pub use log_archive::{ContiguousLogSuffix, LogArchive, LogContent, LogFile, LogKeyCheckProgress};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};
@@ -76,8 +77,8 @@ pub use read::Reader;
 pub use reservation::Reservation;
 pub use retention::{Deletion, delete_expired};
 pub use rows::Rows;
-pub use search::{KeyPrefix, head, search};
-pub use start::{StartRecord, StartWriter};
+pub use search::{KeyPrefix, row_key_prefix, search};
+pub use start::{InitialRestrictionsRecord, InitialRestrictionsWriter};
 pub use stops::{StopRecord, StopRecords};
 pub use store::{Clock, EnvironmentVariables, RetryPolicy};
 pub use time::{parse_time, scheduled_backup_name, time_text};

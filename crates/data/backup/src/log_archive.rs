@@ -20,7 +20,7 @@ use holdfast_types::Millis;
 use object_store::{ObjectMeta, PutPayload};
 use serde::{Deserialize, Serialize};
 
-use crate::format::{CONCURRENT_PARTS_MAX, FORMAT_MAX, Format, PLAIN_BYTES_MAX};
+use crate::format::{CONCURRENT_PARTS_MAX, FORMAT_VERSION_MAX, Format, UNCOMPRESSED_BYTES_MAX};
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text};
 use crate::place::Place;
@@ -33,7 +33,7 @@ const COMPRESSION_BLOCK_BYTES: usize = 512 << 10;
 /// The end of an archive is usually at most this many entries behind a node's log.
 const ARCHIVE_LAG_ENTRIES_MAX: u64 = 1 << 18;
 /// The name of the file in a backup's directory that holds its [`LogKeyCheckProgress`].
-pub(crate) const KEY_CHECK_FILE: &str = "rows-log-examined";
+pub(crate) const KEY_CHECK_PROGRESS_FILE: &str = "rows-log-examined";
 /// The header of a file ends within this many bytes.
 const HEADER_BYTES_MAX: u64 = 4_096;
 /// No write of a file takes this long, so an older partial file is abandoned.
@@ -124,7 +124,7 @@ pub struct LogKeyCheckProgress {
 impl LogKeyCheckProgress {
     /// Reads the marker stored with this backup. `None`: it is missing or unreadable.
     pub async fn read(place: &Place, backup: &str) -> Option<Self> {
-        let (text, _) = place.store.read_newest(backup, KEY_CHECK_FILE).await.ok()??;
+        let (text, _) = place.store.read_newest(backup, KEY_CHECK_PROGRESS_FILE).await.ok()??;
         let (key_fingerprint, until): (_, String) = serde_json::from_slice(&text).ok()?;
         Some(LogKeyCheckProgress {
             key_fingerprint,
@@ -135,7 +135,7 @@ impl LogKeyCheckProgress {
     /// Stores this marker with a backup.
     pub async fn write(&self, place: &Place, backup: &str) -> Result<(), BackupError> {
         let text = serde_json::json!([self.key_fingerprint, self.until.name()]).to_string();
-        place.store.rewrite(backup, KEY_CHECK_FILE, text.into()).await
+        place.store.rewrite(backup, KEY_CHECK_PROGRESS_FILE, text.into()).await
     }
 }
 
@@ -248,7 +248,7 @@ impl LogArchive {
         if format == Format::Plain {
             return Ok(plain);
         }
-        if plain.len() as u64 > PLAIN_BYTES_MAX {
+        if plain.len() as u64 > UNCOMPRESSED_BYTES_MAX {
             let what = format!("{} bytes of entries are too many for one file", plain.len());
             return Err(BackupError::Invalid(what));
         }
@@ -257,7 +257,7 @@ impl LogArchive {
             .chunks(COMPRESSION_BLOCK_BYTES)
             .map(|part| plain.slice_ref(part))
             .collect();
-        let parts = stream::iter(parts).map(move |part| workers.run(move || format.pack(part)));
+        let parts = stream::iter(parts).map(move |part| workers.run(move || format.compress(part)));
         let parts: Vec<Bytes> = parts.buffered(CONCURRENT_PARTS_MAX).boxed().collect().await;
         Ok(frames::join_parts(&parts))
     }
@@ -285,11 +285,11 @@ impl LogArchive {
             &header.associated_data(file),
         )?;
         let cut_off = || self.damage_error(file, "an entry is cut off");
-        let mut entries = frames::split_parts(decryptor.open(0, 0, rest)?).ok_or_else(cut_off)?;
+        let mut entries = frames::split_parts(decryptor.decrypt(0, 0, rest)?).ok_or_else(cut_off)?;
         let format = Format::from_number(header.format);
         if format != Format::Plain {
             let plain = format
-                .unpack(&entries)
+                .decompress(&entries)
                 .map_err(|why| self.damage_error(file, &why))?;
             entries = frames::split_parts(plain).ok_or_else(cut_off)?;
         }
@@ -330,22 +330,22 @@ impl LogArchive {
     fn describe_file(&self, file: &LogFile) -> String {
         let whole = match &self.directory {
             name if name.starts_with(LOG_PREFIX) => "archived log",
-            name if name.starts_with(crate::ledger::DIRECTORY) => "ledger of erasures",
+            name if name.starts_with(crate::ledger::LEDGER_DIRECTORY_PREFIX) => "ledger of erasures",
             name => name,
         };
         format!("the {whole} from entry {} on", file.first)
     }
 
     /// Gives the owner of the backup folder access to the files that another user has written.
-    pub async fn grant_access(&self) -> Result<(), BackupError> {
-        self.place.store.grant_access(&self.directory).await
+    pub async fn grant_folder_owner_access(&self) -> Result<(), BackupError> {
+        self.place.store.grant_folder_owner_access(&self.directory).await
     }
 
     /// Deletes the files that are no longer needed.
     pub(crate) async fn delete(&self, is_expired: impl Fn(&LogFile) -> bool) -> Result<(), BackupError> {
         let store = &self.place.store;
         store
-            .delete_partial(&self.directory, PARTIAL_FILE_AGE_MAX)
+            .delete_stale_partial_files(&self.directory, PARTIAL_FILE_AGE_MAX)
             .await?;
         let expired = self.list(None, is_expired).await?;
         let names: Vec<String> = expired.iter().map(LogFile::name).collect();
@@ -359,10 +359,10 @@ impl LogArchive {
         // A newer format may have other fields, so read only the format's number first.
         let value: serde_json::Value = serde_json::from_slice(&text).map_err(damaged)?;
         match value["format"].as_u64() {
-            Some(found) if found > u64::from(FORMAT_MAX) => Err(BackupError::NewerFormat {
+            Some(found) if found > u64::from(FORMAT_VERSION_MAX) => Err(BackupError::NewerFormat {
                 name: format!("{}/{}", self.directory, file.name()),
                 found,
-                known: FORMAT_MAX,
+                known: FORMAT_VERSION_MAX,
             }),
             _ => serde_json::from_value(value).map_err(damaged),
         }

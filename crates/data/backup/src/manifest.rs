@@ -178,7 +178,7 @@ impl ShardCopy {
 
     /// The log position and digest of the state, as the associated data that is authenticated with
     /// each encrypted file.
-    pub fn authenticated(&self) -> String {
+    pub fn associated_data(&self) -> String {
         format!("{}/{}/{}", self.shard, self.position(), self.state_digest)
     }
 }
@@ -224,7 +224,7 @@ mod tests {
         let shard = manifest.shard().unwrap();
         assert_eq!(shard.position(), LogPosition { term: 3, index: 40 });
         assert_eq!(shard.summary().unwrap().digest, [0xaa; 32]);
-        assert_eq!(shard.authenticated(), "0/3-40/00112233445566778899aabbccddeeff");
+        assert_eq!(shard.associated_data(), "0/3-40/00112233445566778899aabbccddeeff");
         assert_eq!(shard.time(), Some(Millis(1_772_413_199_500)));
         for (moment, is_at_or_before) in [
             (PointInTime::Newest, true),

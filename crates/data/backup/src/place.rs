@@ -9,8 +9,8 @@ use holdfast_types::Millis;
 use object_store::{ListResult, ObjectMeta};
 
 use crate::BackupError;
-use crate::format::FORMAT_MAX;
-use crate::log_archive::KEY_CHECK_FILE;
+use crate::format::FORMAT_VERSION_MAX;
+use crate::log_archive::KEY_CHECK_PROGRESS_FILE;
 use crate::manifest::Manifest;
 use crate::store::{self, EnvironmentVariables, RetryPolicy, Store};
 use crate::time::parse_time;
@@ -21,7 +21,7 @@ pub(crate) const MANIFEST_FILE: &str = "manifest.json";
 /// The file that reserves a name for a backup. It is created first, and only if it does not exist.
 pub(crate) const RESERVATION_FILE: &str = "begun";
 /// Prefix of the names of all other files in a backup.
-pub(crate) const ROWS_PREFIX: &str = "rows-";
+pub(crate) const ROW_FILE_PREFIX: &str = "rows-";
 /// The file with the [`Progress`](crate::Progress) of a backup.
 pub(crate) const PROGRESS_FILE: &str = "rows-progress";
 /// Prefix of the names of scheduled backups, which a cluster makes and deletes by itself.
@@ -197,11 +197,11 @@ impl Place {
         check_backup_name(name)?;
         let Some(text) = self.store.read(name, MANIFEST_FILE, None).await? else {
             let (place, name) = (self.shown().to_owned(), name.to_owned());
-            let found = self.store.any_file(&name).await?;
+            let found = self.store.find_any_file(&name).await?;
             // A file in a subdirectory does not count. It may belong to a complete backup, if
             // `name` is a folder of backups.
             let is_begun =
-                found.is_some_and(|file| file == RESERVATION_FILE || file.starts_with(ROWS_PREFIX));
+                found.is_some_and(|file| file == RESERVATION_FILE || file.starts_with(ROW_FILE_PREFIX));
             return Err(if is_begun {
                 BackupError::Unfinished { place, name }
             } else {
@@ -235,7 +235,7 @@ impl Place {
                 // Ignore the unreadable backup. For a fixed point in time an older backup will do,
                 // because the restore verifies that it has reached that point.
                 Ok(_) if until != PointInTime::Newest => continue,
-                Ok(chosen) if self.is_older_backup(name, chosen).await? => continue,
+                Ok(chosen) if self.was_written_before(name, chosen).await? => continue,
                 Ok(_) => format!("{problem}. It may be the newest backup, so name the one to use"),
                 Err(error) => format!("{error}, apart from one that cannot be read: {problem}"),
             };
@@ -245,7 +245,7 @@ impl Place {
     }
 
     /// Whether the backup with this name was written before another one was begun.
-    async fn is_older_backup(&self, name: &str, other: &Manifest) -> Result<bool, BackupError> {
+    async fn was_written_before(&self, name: &str, other: &Manifest) -> Result<bool, BackupError> {
         let times = self
             .last_write_time(name)
             .await?
@@ -311,8 +311,8 @@ impl Place {
     pub async fn delete(&self, name: &str) -> Result<(), BackupError> {
         check_backup_name(name)?;
         self.delete_files(name, &[MANIFEST_FILE.into()]).await?;
-        self.store.delete_partial(name, Duration::ZERO).await?;
-        for file in [RESERVATION_FILE, PROGRESS_FILE, KEY_CHECK_FILE] {
+        self.store.delete_stale_partial_files(name, Duration::ZERO).await?;
+        for file in [RESERVATION_FILE, PROGRESS_FILE, KEY_CHECK_PROGRESS_FILE] {
             self.store.delete_versions(name, file).await?;
         }
         let mut files = self.files(name).await?;
@@ -322,7 +322,7 @@ impl Place {
 
     /// Like [`Place::delete`], but deletes the row files first. Only the manifest says which
     /// cluster they belong to, so an interruption must not leave them without it.
-    pub(crate) async fn delete_rows_first(&self, manifest: &Manifest) -> Result<(), BackupError> {
+    pub(crate) async fn delete_backup_manifest_last(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let mut rows = self.files(&manifest.name).await?;
         rows.retain(|file| file != MANIFEST_FILE);
         rows.sort_unstable();
@@ -365,10 +365,10 @@ fn parse_manifest(name: String, text: &[u8]) -> Result<Manifest, BackupError> {
         format: u64,
     }
     match serde_json::from_slice(text) {
-        Ok(Version { format: found }) if found > u64::from(FORMAT_MAX) => Err(BackupError::NewerFormat {
+        Ok(Version { format: found }) if found > u64::from(FORMAT_VERSION_MAX) => Err(BackupError::NewerFormat {
             name,
             found,
-            known: FORMAT_MAX,
+            known: FORMAT_VERSION_MAX,
         }),
         _ => serde_json::from_slice(text).map_err(|error| BackupError::Damaged {
             name,

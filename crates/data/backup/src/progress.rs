@@ -107,11 +107,11 @@ impl Progress {
         }
         let keys = key.cloned().map(Keys::from).unwrap_or_default();
         let decryptor = keys.decryptor(String::new(), header.encryption.as_ref(), &associated_data(name));
-        let mut rest = decryptor.ok()?.open(0, 0, file).ok()?;
+        let mut rest = decryptor.ok()?.decrypt(0, 0, file).ok()?;
         let (manifest, kept_state): (Manifest, _) =
             serde_json::from_slice(&frames::take_part(&mut rest)?).ok()?;
         let fits =
-            manifest.name == name && manifest.format == format::FORMAT_MAX && manifest.shards.len() == 1;
+            manifest.name == name && manifest.format == format::FORMAT_VERSION_MAX && manifest.shards.len() == 1;
         fits.then_some(Progress {
             manifest,
             kept_state,

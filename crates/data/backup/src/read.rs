@@ -43,7 +43,7 @@ impl Reader {
             name: manifest.name.clone(),
             format: Format::from_number(manifest.format),
             files: shard.files.clone(),
-            decryptor: keys.decryptor(what, manifest.encryption.as_ref(), &shard.authenticated())?,
+            decryptor: keys.decryptor(what, manifest.encryption.as_ref(), &shard.associated_data())?,
         })))
     }
 
@@ -106,7 +106,7 @@ impl Reader {
         let content = self
             .0
             .decryptor
-            .open(number as u32, file.nonce.unwrap_or(0), content)?;
+            .decrypt(number as u32, file.nonce.unwrap_or(0), content)?;
         frames::split_parts(content)
             .ok_or_else(|| self.damage_error("a file ends in the middle of a chunk".into()))
     }
@@ -114,7 +114,7 @@ impl Reader {
     /// Decompresses a stored chunk.
     pub(crate) async fn decompress_chunk(&self, part: Bytes) -> Result<Bytes, BackupError> {
         let format = self.0.format;
-        let chunk = self.0.place.workers.run(move || format.unpack(&[part])).await;
+        let chunk = self.0.place.workers.run(move || format.decompress(&[part])).await;
         chunk.map_err(|why| self.damage_error(why))
     }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_hex_token;
-use crate::place::{MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROWS_PREFIX, check_backup_name};
+use crate::place::{MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROW_FILE_PREFIX, check_backup_name};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.
@@ -38,7 +38,7 @@ impl Place {
             place: self.shown().to_owned(),
             name: name.to_owned(),
         };
-        if self.store.any_file(name).await?.is_some() {
+        if self.store.find_any_file(name).await?.is_some() {
             return Err(taken());
         }
         let text = random_hex_token();
@@ -104,8 +104,8 @@ impl Reservation<'_> {
     /// The name of the file with this number.
     pub(crate) fn file_name(&self, number: usize) -> String {
         match self.is_taken_over {
-            true => format!("{ROWS_PREFIX}{number:05}-{}", &self.text[..8]),
-            false => format!("{ROWS_PREFIX}{number:05}"),
+            true => format!("{ROW_FILE_PREFIX}{number:05}-{}", &self.text[..8]),
+            false => format!("{ROW_FILE_PREFIX}{number:05}"),
         }
     }
 

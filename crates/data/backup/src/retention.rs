@@ -6,12 +6,12 @@ use holdfast_types::Millis;
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::time::scheduled_backup_time;
-use crate::{BackupError, LogArchive, StartRecord};
+use crate::{BackupError, LogArchive, InitialRestrictionsRecord};
 
 /// An interrupted backup is deleted if nothing was written to it for this long: a day.
-const ABANDONED_AFTER_MS: u64 = 86_400_000;
+const BACKUP_ABANDONED_AFTER_MS: u64 = 86_400_000;
 /// The state in a backup is at most this much older than the time in the backup's name: one day.
-const STATE_AGE_MS_MAX: u64 = 86_400_000;
+const STATE_AGE_AT_BACKUP_MS_MAX: u64 = 86_400_000;
 
 /// What [`delete_expired`] has done.
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ pub async fn delete_expired(
             }
             Err(BackupError::Unfinished { .. }) => {
                 let last_write = place.last_write_time(&name).await?;
-                if last_write.is_none_or(|last_write| last_write.plus(ABANDONED_AFTER_MS) <= now) {
+                if last_write.is_none_or(|last_write| last_write.plus(BACKUP_ABANDONED_AFTER_MS) <= now) {
                     unwanted.push(name);
                 }
             }
@@ -86,16 +86,16 @@ pub async fn delete_expired(
             deletion.problems.push(BackupError::NotDeleted(why));
         } else {
             let begun = scheduled_backup_time(name).unwrap_or_default();
-            needed_from = needed_from.min(begun.minus(STATE_AGE_MS_MAX));
+            needed_from = needed_from.min(begun.minus(STATE_AGE_AT_BACKUP_MS_MAX));
         }
     }
     // Keep a restored cluster's log even from before its first backup, because a restore of a
     // related cluster reads later bans from it.
     if is_restored || place.has_origin_file(cluster_id).await? {
         needed_from = needed_from.min(keep_from);
-        // Delete the start record (the restrictions that the cluster began with) before the log. It
-        // has personal data, but erasure receipts check only the age of the archived log.
-        if let Err(error) = StartRecord::new(place, cluster_id).delete_before(keep_from).await {
+        // Delete the initial restrictions record before the log. It has personal data, but erasure
+        // receipts check only the age of the archived log.
+        if let Err(error) = InitialRestrictionsRecord::new(place, cluster_id).delete_before(keep_from).await {
             deletion.problems.push(error);
             return Ok(deletion);
         }

@@ -14,10 +14,10 @@ use crate::{BackupError, Reader};
 /// slot, or in the meta family its shard.
 pub type KeyPrefix = (Family, [u8; 4]);
 /// The key prefix of the chunk that ends a backup.
-const END_PREFIX: KeyPrefix = (Family::RaftMeta, [0; 4]);
+const END_CHUNK_KEY_PREFIX: KeyPrefix = (Family::RaftMeta, [0; 4]);
 
 /// The column family and key prefix of a row.
-pub fn head(family: Family, key: &[u8]) -> KeyPrefix {
+pub fn row_key_prefix(family: Family, key: &[u8]) -> KeyPrefix {
     (family, key.first_chunk().copied().unwrap_or_default())
 }
 
@@ -36,12 +36,12 @@ pub async fn search(
         let parts = reader.clone().read_parts(file).await?;
         let mut read = async |at: usize| {
             let Some(part) = parts.get(at) else {
-                return Ok((END_PREFIX, END_PREFIX));
+                return Ok((END_CHUNK_KEY_PREFIX, END_CHUNK_KEY_PREFIX));
             };
             let Some((family, rows)) = chunk_rows(reader.decompress_chunk(part.clone()).await?)? else {
-                return Ok((END_PREFIX, END_PREFIX));
+                return Ok((END_CHUNK_KEY_PREFIX, END_CHUNK_KEY_PREFIX));
             };
-            let of = |row: &Row| head(family, &row.0);
+            let of = |row: &Row| row_key_prefix(family, &row.0);
             let found = rows.iter().filter(|row| wanted.binary_search(&of(row)).is_ok());
             found.for_each(|row| take(family, row));
             let edges = rows.first().map(of).zip(rows.last().map(of));

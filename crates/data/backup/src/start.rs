@@ -1,6 +1,6 @@
-//! The *start record* of a restored cluster: the restrictions that its accounts began with. Its log
-//! lacks what the restore has re-applied or spared, so a later restore needs this record to tell
-//! what the first change of an account has done.
+//! The *initial restrictions record* of a restored cluster: the restrictions that its accounts
+//! began with. Its log lacks what the restore has re-applied or spared, so a later restore needs
+//! this record to tell what the first change of an account has done.
 //!
 //! ```text
 //! start-CLUSTER/FIRST-LAST-END-TIME   the entries FIRST to LAST, in the form of the archived log
@@ -14,17 +14,17 @@ use holdfast_types::Millis;
 
 use crate::{BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Place};
 
-pub(crate) const DIRECTORY: &str = "start-";
+pub(crate) const DIRECTORY_PREFIX: &str = "start-";
 /// A file is written once it has this many bytes of entries.
-const FILE_BYTES: usize = 4 << 20;
+const FILE_FLUSH_THRESHOLD_BYTES: usize = 4 << 20;
 
 /// The stored record of the restrictions that a restored cluster's accounts began with.
-pub struct StartRecord {
+pub struct InitialRestrictionsRecord {
     archive: LogArchive,
 }
 
-/// Writes the start record of one restore attempt.
-pub struct StartWriter<'s> {
+/// Writes the initial restrictions record of one restore attempt.
+pub struct InitialRestrictionsWriter<'s> {
     archive: &'s LogArchive,
     key: Option<&'s Key>,
     /// The name of the file that is being filled.
@@ -33,14 +33,15 @@ pub struct StartWriter<'s> {
     bytes: usize,
 }
 
-impl StartRecord {
-    /// The start record of this cluster, which may not exist.
+impl InitialRestrictionsRecord {
+    /// The initial restrictions record of this cluster, which may not exist.
     pub fn new(place: &Place, cluster_id: &str) -> Self {
-        let archive = LogArchive::in_directory(place, format!("{DIRECTORY}{cluster_id}"));
-        StartRecord { archive }
+        let archive = LogArchive::in_directory(place, format!("{DIRECTORY_PREFIX}{cluster_id}"));
+        InitialRestrictionsRecord { archive }
     }
 
-    /// Begins a new start record, which supersedes those of earlier restore attempts.
+    /// Begins a new initial restrictions record, which supersedes those of earlier restore
+    /// attempts.
     ///
     /// # Errors
     /// If the backup location cannot be reached.
@@ -48,9 +49,9 @@ impl StartRecord {
         &'s self,
         key: Option<&'s Key>,
         now: Millis,
-    ) -> Result<StartWriter<'s>, BackupError> {
+    ) -> Result<InitialRestrictionsWriter<'s>, BackupError> {
         let earlier = self.archive.files().await?.iter().map(|file| file.time).max();
-        Ok(StartWriter {
+        Ok(InitialRestrictionsWriter {
             archive: &self.archive,
             key,
             file: LogFile {
@@ -89,12 +90,12 @@ impl StartRecord {
         Ok(entries)
     }
 
-    /// Whether the backup location has any file of this start record.
+    /// Whether the backup location has any file of this initial restrictions record.
     pub(crate) async fn exists(&self) -> Result<bool, BackupError> {
         Ok(!self.archive.files().await?.is_empty())
     }
 
-    /// Deletes the files of the start record that are older than this time.
+    /// Deletes the files of the initial restrictions record that are older than this time.
     pub(crate) async fn delete_before(&self, time: Millis) -> Result<(), BackupError> {
         match self.exists().await? {
             true => self.archive.delete(|file| file.time < time).await,
@@ -103,13 +104,13 @@ impl StartRecord {
     }
 }
 
-impl StartWriter<'_> {
+impl InitialRestrictionsWriter<'_> {
     /// Adds an entry, which must not be empty.
     ///
     /// # Errors
     /// If the backup location cannot be written.
     pub async fn add(&mut self, entry: Bytes) -> Result<(), BackupError> {
-        if self.bytes >= FILE_BYTES {
+        if self.bytes >= FILE_FLUSH_THRESHOLD_BYTES {
             self.flush_file().await?;
         }
         self.bytes += entry.len();
@@ -124,11 +125,11 @@ impl StartWriter<'_> {
     pub async fn finish(mut self) -> Result<(), BackupError> {
         self.file.last_term = 1;
         self.flush_file().await?;
-        self.archive.grant_access().await
+        self.archive.grant_folder_owner_access().await
     }
 
-    /// Leaves the start record incomplete. This also invalidates the records of earlier restore
-    /// attempts.
+    /// Leaves the initial restrictions record incomplete. This also invalidates the records of
+    /// earlier restore attempts.
     ///
     /// # Errors
     /// If the backup location cannot be written.
@@ -163,11 +164,11 @@ mod tests {
     async fn only_a_whole_last_attempt_counts() {
         let folder = tempfile::tempdir().unwrap();
         let place = Place::open(folder.path().to_str().unwrap()).unwrap();
-        let start = StartRecord::new(&place, "c");
+        let start = InitialRestrictionsRecord::new(&place, "c");
         let attempt = async |byte: u8, finishes: bool| {
             let mut writer = start.begin(None, Millis(5)).await.unwrap();
             for _ in 0..3 {
-                writer.add(vec![byte; FILE_BYTES].into()).await.unwrap();
+                writer.add(vec![byte; FILE_FLUSH_THRESHOLD_BYTES].into()).await.unwrap();
             }
             if finishes {
                 writer.finish().await.unwrap();

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{BackupError, Place};
 
-const DIRECTORY: &str = "stops-";
+const DIRECTORY_PREFIX: &str = "stops-";
 
 /// The record that a voter writes when it shuts down. The ledger has all erasures up to
 /// `log_index`, and so does the archived log if the cluster keeps one.
@@ -52,7 +52,7 @@ impl StopRecords {
     pub fn new(place: &Place, cluster_id: &str) -> Self {
         StopRecords {
             place: place.clone(),
-            directory: format!("{DIRECTORY}{cluster_id}"),
+            directory: format!("{DIRECTORY_PREFIX}{cluster_id}"),
         }
     }
 
@@ -90,13 +90,13 @@ impl StopRecords {
     }
 
     /// Lets the nodes overwrite a shutdown record that another user has written.
-    pub async fn grant_access(&self) -> Result<(), BackupError> {
-        self.place.store.grant_access(&self.directory).await
+    pub async fn grant_folder_owner_access(&self) -> Result<(), BackupError> {
+        self.place.store.grant_folder_owner_access(&self.directory).await
     }
 
     /// The shutdown record with the highest log index, if the cluster cannot have acknowledged a
     /// later entry.
-    pub(crate) async fn last(&self) -> Result<Option<StopRecord>, BackupError> {
+    pub(crate) async fn final_record(&self) -> Result<Option<StopRecord>, BackupError> {
         Ok(final_shutdown_record(&self.all().await?).cloned())
     }
 

@@ -28,12 +28,12 @@ use object_store::{Error, GetOptions, ListResult, ObjectMeta, ObjectStore, PutMo
 #[cfg(not(madsim))]
 pub(crate) use self::real::create_folder;
 #[cfg(not(madsim))]
-use self::real::{Medium, open};
+use self::real::{StorageMedium, open};
 pub use self::retry::{Clock, RetryPolicy};
 #[cfg(madsim)]
 pub(crate) use self::simulated::create_folder;
 #[cfg(madsim)]
-use self::simulated::{Medium, open};
+use self::simulated::{StorageMedium, open};
 use crate::BackupError;
 use crate::error::{Fault, StoreError};
 
@@ -53,7 +53,7 @@ struct Backend {
     basic_client: Option<Client>,
     /// The common prefix of all files.
     root: Path,
-    medium: Medium,
+    medium: StorageMedium,
     versions: Versioning,
 }
 
@@ -133,8 +133,8 @@ impl Store {
 
     /// Gives this directory and its files the owner and read permissions of the backup folder. A
     /// command may run as another user than the nodes do.
-    pub(crate) async fn grant_access(&self, directory: &str) -> Result<(), BackupError> {
-        let shared = self.opened.medium.grant_access(directory).await;
+    pub(crate) async fn grant_folder_owner_access(&self, directory: &str) -> Result<(), BackupError> {
+        let shared = self.opened.medium.grant_folder_owner_access(directory).await;
         shared.map_err(|source| self.request_error(&format!("let the nodes read {directory}"), source))
     }
 
@@ -176,7 +176,7 @@ impl Store {
 
     /// The path of any one file below a directory, relative to that directory. `None` if there is
     /// none.
-    pub(crate) async fn any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
+    pub(crate) async fn find_any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
         let prefix = &self.directory(directory);
         let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
         let first = self.retry(&format!("list {directory}"), None, first).await?;
@@ -214,7 +214,7 @@ impl Store {
             };
             match client.get_opts(path, options).await {
                 Ok(found) => {
-                    self.note_version(found.meta.version.as_deref());
+                    self.detect_bucket_versioning(found.meta.version.as_deref());
                     let written = u64::try_from(found.meta.last_modified.timestamp_millis());
                     Ok(Some((found.bytes().await?, Millis(written.unwrap_or(0)))))
                 }
@@ -282,7 +282,7 @@ impl Store {
         let (path, content, mode) = (&self.path(directory, file), &content, &mode);
         let put = |client: Client| async move {
             match client.put_opts(path, content.clone(), mode.clone().into()).await {
-                Ok(stored) => self.note_version(stored.version.as_deref()),
+                Ok(stored) => self.detect_bucket_versioning(stored.version.as_deref()),
                 Err(Error::AlreadyExists { .. }) if *mode == PutMode::Create => return Ok(false),
                 Err(error) => return Err(error),
             }
@@ -317,8 +317,8 @@ impl Store {
 
     /// Deletes the partial files of writers that were killed at least `age` ago. Only folders have
     /// such files, and no listing shows them.
-    pub(crate) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
-        let deleted = self.opened.medium.delete_partial(directory, age).await;
+    pub(crate) async fn delete_stale_partial_files(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
+        let deleted = self.opened.medium.delete_stale_partial_files(directory, age).await;
         deleted.map_err(|source| self.request_error(&format!("delete in {directory}"), source))
     }
 
@@ -389,7 +389,7 @@ impl Store {
         }
     }
 
-    fn note_version(&self, version: Option<&str>) {
+    fn detect_bucket_versioning(&self, version: Option<&str>) {
         // A bucket without versioning sends no version, or `null`.
         if version.is_some_and(|version| !["", "null"].contains(&version)) {
             self.learned.keeps_versions.store(true, Ordering::Relaxed);

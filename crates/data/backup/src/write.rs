@@ -72,7 +72,7 @@ pub struct Writer<'r> {
 }
 
 /// A chunk or a file, with the bookmark or summary of the rows up to its end.
-struct Piece<T> {
+struct BookmarkedPiece<T> {
     content: T,
     end: PieceEnd,
 }
@@ -84,7 +84,7 @@ enum PieceEnd {
     Whole(RowsSummary),
 }
 
-type Pieces<'s, T, E> = BoxStream<'s, Result<Piece<T>, E>>;
+type PieceStream<'s, T, E> = BoxStream<'s, Result<BookmarkedPiece<T>, E>>;
 
 impl<'r> Writer<'r> {
     /// Begins to write the backup with this name.
@@ -160,17 +160,17 @@ impl<'r> Writer<'r> {
         let (workers, shard) = (&reserved.place.workers, &manifest.shards[0]);
         let format = Format::from_number(manifest.format);
         let cipher = self.key.as_ref().zip(manifest.encryption.as_ref());
-        let cipher = cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.authenticated())));
+        let cipher = cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.associated_data())));
         let mut recorded = shard.files.len();
 
         let chunks = verify_chunks(chunks.boxed(), self.progress.bookmark.clone(), workers);
-        let files = batch_files(compress_chunks(chunks, format, workers), manifest.bytes());
+        let files = batch_chunks_into_files(compress_chunks(chunks, format, workers), manifest.bytes());
         let stored = files.zip(stream::iter(recorded..)).map(move |(file, number)| {
             let cipher = cipher.clone();
             async move {
-                let Piece { content, end } = file?;
+                let BookmarkedPiece { content, end } = file?;
                 let content = store_file(reserved, format, cipher, number, content).await?;
-                Ok::<_, E>(Piece { content, end })
+                Ok::<_, E>(BookmarkedPiece { content, end })
             }
         });
         let mut stored = stored.buffered(CONCURRENT_FILE_WRITES).boxed();
@@ -240,7 +240,7 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
     chunks: BoxStream<'s, Result<Bytes, E>>,
     after: RowStreamBookmark,
     workers: &'s Workers,
-) -> Pieces<'s, Bytes, E> {
+) -> PieceStream<'s, Bytes, E> {
     let begin = Some((chunks, ExportVerifier::after(after)));
     let pieces = stream::try_unfold(begin, move |state| async move {
         let Some((mut chunks, mut checks)) = state else {
@@ -257,12 +257,12 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
             let found;
             (found, checks) = workers.run(check).await;
             if let Some(end) = found.map_err(BackupError::from)?.map(PieceEnd::At) {
-                return Ok(Some((Piece { content, end }, Some((chunks, checks)))));
+                return Ok(Some((BookmarkedPiece { content, end }, Some((chunks, checks)))));
             }
         }
         let (summary, content) = checks.finish().map_err(BackupError::from)?;
         let end = PieceEnd::Whole(summary);
-        Ok(Some((Piece { content, end }, None)))
+        Ok(Some((BookmarkedPiece { content, end }, None)))
     });
     pieces.boxed()
 }
@@ -270,28 +270,28 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
 /// Compresses chunks. An error keeps its position in the stream, so the chunks before it are still
 /// stored.
 fn compress_chunks<'s, E: Send + 's>(
-    chunks: Pieces<'s, Bytes, E>,
+    chunks: PieceStream<'s, Bytes, E>,
     format: Format,
     workers: &'s Workers,
-) -> Pieces<'s, Bytes, E> {
-    let pack = move |chunk: Result<Piece<Bytes>, E>| async move {
-        let Piece { content, end } = chunk?;
-        let content = workers.run(move || format.pack(content)).await;
-        Ok(Piece { content, end })
+) -> PieceStream<'s, Bytes, E> {
+    let pack = move |chunk: Result<BookmarkedPiece<Bytes>, E>| async move {
+        let BookmarkedPiece { content, end } = chunk?;
+        let content = workers.run(move || format.compress(content)).await;
+        Ok(BookmarkedPiece { content, end })
     };
     chunks.map(pack).buffered(CONCURRENT_PARTS_MAX).boxed()
 }
 
 /// Batches chunks into files. `bytes` is the size of the files before them.
-fn batch_files<'s, E: Send + 's>(chunks: Pieces<'s, Bytes, E>, bytes: u64) -> Pieces<'s, Vec<Bytes>, E> {
+fn batch_chunks_into_files<'s, E: Send + 's>(chunks: PieceStream<'s, Bytes, E>, bytes: u64) -> PieceStream<'s, Vec<Bytes>, E> {
     let files = stream::try_unfold((chunks, bytes), |(mut chunks, mut bytes)| async move {
         let full = bytes + (bytes / 8).clamp(FILE_BYTES_RANGE.0, FILE_BYTES_RANGE.1);
         let mut content = Vec::new();
-        while let Some(Piece { content: chunk, end }) = chunks.try_next().await? {
+        while let Some(BookmarkedPiece { content: chunk, end }) = chunks.try_next().await? {
             bytes += chunk.len() as u64;
             content.push(chunk);
             if bytes >= full || matches!(end, PieceEnd::Whole(_)) || unlucky!("backup.file-ends-early") {
-                return Ok(Some((Piece { content, end }, (chunks, bytes))));
+                return Ok(Some((BookmarkedPiece { content, end }, (chunks, bytes))));
             }
         }
         Ok(None)

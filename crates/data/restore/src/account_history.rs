@@ -40,8 +40,8 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::group_state::GroupState;
-use self::identifiers::Claim;
+pub(crate) use self::group_state::MergeGroupState;
+use self::identifiers::ClaimRowKey;
 pub(crate) use self::identifiers::claim_key;
 pub(crate) use self::merge_group::MergeGroup;
 pub(crate) use self::steps::{Action, Step};
@@ -113,8 +113,8 @@ pub(crate) struct AccountHistory {
     /// For each successor cluster, the log entry that it was restored to. `None`: that entry is not
     /// after the restored state.
     pub(crate) starts: Vec<Option<RestorePoint>>,
-    /// How many successor clusters, counted from the oldest, have a start record (the stored
-    /// restrictions that the cluster began with).
+    /// How many successor clusters, counted from the oldest, have an initial restrictions record
+    /// (the stored restrictions that the cluster began with).
     pub(crate) stored_starts: usize,
     /// The successor clusters whose restore read a possibly incomplete log archive: the successor's
     /// log number, and where that archive ended.
@@ -284,7 +284,7 @@ impl AccountHistory {
     }
 
     /// Whether the restored state certainly lacks the account with this key.
-    pub(crate) fn is_new_account(&self, key: &[u8]) -> Result<bool, EngineError> {
+    pub(crate) fn is_absent_from_restored_state(&self, key: &[u8]) -> Result<bool, EngineError> {
         Ok(self
             .view()
             .get(Family::Claim, key)?
@@ -317,7 +317,7 @@ impl AccountHistory {
 
     /// The credentials of these accounts that are still valid, but that a successor cluster lacks
     /// because it never had their merge. See [`AccountNotes::unmoved`].
-    pub(crate) fn credentials_of_missed_merges(
+    pub(crate) fn credentials_left_by_unapplied_merges(
         &self,
         realm: &Realm,
         ids: &[&AccountId],
@@ -351,7 +351,7 @@ impl AccountHistory {
 }
 
 /// Whether `all` has a restriction with the same code as `other` that lasts at least as long.
-pub(crate) fn covers_restriction(all: &[Restriction], other: &Restriction) -> bool {
+pub(crate) fn has_restriction_at_least_as_long(all: &[Restriction], other: &Restriction) -> bool {
     let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
     all.iter()
         .any(|one| one.code == other.code && end(one) >= end(other))
@@ -360,7 +360,7 @@ pub(crate) fn covers_restriction(all: &[Restriction], other: &Restriction) -> bo
 /// Adds to `all` each restriction of `others` that `all` lacks, or has with an earlier end.
 pub(crate) fn add_stricter_restrictions(all: &mut Vec<Restriction>, others: &[Restriction]) {
     for other in others {
-        if !covers_restriction(all, other) {
+        if !has_restriction_at_least_as_long(all, other) {
             all.retain(|one| one.code != other.code);
             all.push(other.clone());
         }

@@ -14,7 +14,7 @@ use holdfast_storage::engine::{Engine, View};
 use crate::support::{SHARD, local_error};
 
 /// A file ends once it has this many bytes, before compression.
-const FILE_BYTES: usize = 32 << 20;
+const LOG_FILE_TARGET_BYTES: usize = 32 << 20;
 
 /// Archives the log entries that only a stopped node has, and confirms the node's shutdown record
 /// for the restore named `restore`. `copy` is a copy of the node's data directory. Returns whether
@@ -56,11 +56,11 @@ pub async fn archive_log_of_stopped_node(
     }
     let mut own = match own.filter(|_| !is_stale && last.is_some()) {
         Some(own) => own,
-        None => Box::pin(archive_whole_log(place, survivor, copy, keys)).await?,
+        None => Box::pin(archive_remaining_ledger_and_log(place, survivor, copy, keys)).await?,
     };
     own.confirmed_for = Some(restore.to_owned());
     stops.record(survivor.node_id, &own).await?;
-    stops.grant_access().await?;
+    stops.grant_folder_owner_access().await?;
     match Liveness::find(places, &id)
         .await?
         .as_ref()
@@ -72,7 +72,7 @@ pub async fn archive_log_of_stopped_node(
 }
 
 /// Archives the rest of a stopped node's ledger and log, and returns its shutdown record.
-async fn archive_whole_log(
+async fn archive_remaining_ledger_and_log(
     place: &Place,
     survivor: &Survivor,
     copy: Arc<dyn Engine>,
@@ -93,11 +93,11 @@ async fn archive_whole_log(
         .await
         .map_err(local_error)?;
     let (view, state, ledger) = (whole.view(), whole.state(), Ledger::new(place, &id));
-    ledger.complete(&*view, state.stamp.millis(), keys).await?;
+    ledger.append_uncopied_entries(&*view, state.stamp.millis(), keys).await?;
     archive_remaining_log(&archive, &*view, state, keys).await?;
     let end = archive.newest(Some(&end), 0).await?.unwrap_or(end);
     let last = survivor.last_log;
-    if (end.last_term, end.last) < (last.term, last.index) || !ledger.covers_state(&*view).await? {
+    if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_entries_of_state(&*view).await? {
         return Err(RefusalKind::State.because(
             format!(
                 "{} ends with other entries than node {} has",
@@ -142,7 +142,7 @@ pub(crate) async fn archive_remaining_log(
         archive.write(&file, &content, format, key).await?;
         end = file;
     }
-    archive.grant_access().await
+    archive.grant_folder_owner_access().await
 }
 
 /// Builds the archive file that follows `end` from the node's Raft log. If the node has already
@@ -175,7 +175,7 @@ fn build_next_log_file(view: &dyn View, end: &LogFile) -> Result<Option<(LogFile
         file.time = command.map_or(file.time, |command| command.wall);
         bytes += stored.len();
         entries.push(stored);
-        if sets_clock || bytes >= FILE_BYTES {
+        if sets_clock || bytes >= LOG_FILE_TARGET_BYTES {
             break;
         }
     }

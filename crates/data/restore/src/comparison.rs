@@ -13,7 +13,7 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, GroupState, MergeGroup, SharedRealm, Step, claim_key, covers_restriction,
+    AccountHistory, Action, Author, MergeGroupState, MergeGroup, SharedRealm, Step, claim_key, has_restriction_at_least_as_long,
     has_same_secret, is_secret_still_accepted, last_recovery_code_use, latest_change_per_author,
     recovery_code_use_times,
 };
@@ -138,7 +138,7 @@ pub(crate) struct AccountFindings {
 
 /// Finds the changes after the restored point in time that the state in `view` lacks. `later` is a
 /// view of `history`'s temporary store.
-pub(crate) fn find_missing_changes<'t>(
+pub(crate) fn find_changes_missing_from_state<'t>(
     history: &'t AccountHistory,
     later: &'t dyn View,
     view: Arc<dyn View>,
@@ -284,7 +284,7 @@ impl<'t> AccountComparison<'t> {
 
     /// The latest use of a recovery code that is unused in `old`, as recorded when a later step
     /// changed that set of codes.
-    fn earlier_recovery_code_use(&self, old: &Credential) -> Option<Millis> {
+    fn last_recorded_recovery_code_use(&self, old: &Credential) -> Option<Millis> {
         let sets = self.group.steps().flat_map(|step| match &step.action {
             Action::ChangeCredentials { used, .. } => &used[..],
             _ => &[],
@@ -350,14 +350,14 @@ impl<'t> AccountComparison<'t> {
         let first = self
             .group
             .initial_state(|id| self.history.restrictions_in_view(view, self.realm, id))?;
-        let last = self.group.final_state(&first, starts, GroupState::apply_step);
-        let real = match self.merged.is_some() && *last.last_survivor(id) == self.restored.id {
+        let last = self.group.final_state(&first, starts, MergeGroupState::apply_step);
+        let real = match self.merged.is_some() && *last.final_merge_survivor(id) == self.restored.id {
             // The survivor of the merge is compared separately.
             true => Vec::new(),
             false => last.restrictions(id),
         };
         let wanted = self.group.restrictions(id, &real, &first, starts);
-        let mistakes = real.iter().filter(|one| !covers_restriction(&wanted, one));
+        let mistakes = real.iter().filter(|one| !has_restriction_at_least_as_long(&wanted, one));
         let all = wanted
             .iter()
             .map(|one| (one, false))
@@ -367,11 +367,11 @@ impl<'t> AccountComparison<'t> {
             findings.push(self.new_finding(change, Some(Part::Restriction(one.clone())), attribution));
         };
         for (new, is_spared) in
-            all.filter(|(new, _)| new.is_in_force(now) && !covers_restriction(restored, new))
+            all.filter(|(new, _)| new.is_in_force(now) && !has_restriction_at_least_as_long(restored, new))
         {
             let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
             let attribution = Attribution::from_steps(
-                steps().filter(|step| step.restriction_set_by_step(&new.code).is_some()),
+                steps().filter(|step| step.imposed_restriction(&new.code).is_some()),
             )
             .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
             let authors = attribution.unwrap_or_default().authors;
@@ -379,14 +379,14 @@ impl<'t> AccountComparison<'t> {
         }
         for old in restored
             .iter()
-            .filter(|old| old.is_in_force(now) && !covers_restriction(&real, old))
+            .filter(|old| old.is_in_force(now) && !has_restriction_at_least_as_long(&real, old))
         {
             let lifts = |step: &Step| {
                 step.changes_restriction(&old.code)
                     && matches!(step.action, Action::Restrict { lifts: true, .. })
             };
             if let Some(attribution) = self.authors_of_steps(lifts) {
-                let is_spared = covers_restriction(&wanted, old);
+                let is_spared = has_restriction_at_least_as_long(&wanted, old);
                 name(
                     Change::Lifted,
                     old,
@@ -462,7 +462,7 @@ impl<'t> AccountComparison<'t> {
         let unseen = self.history.notes(&self.realm.value, holder)?.unseen;
         let unmoved = self
             .history
-            .credentials_of_missed_merges(&self.realm.value, &credential_holders)?;
+            .credentials_left_by_unapplied_merges(&self.realm.value, &credential_holders)?;
         let is_unseen = |old: &Credential| {
             let own = old.id.to_string();
             unmoved.contains(&own)
@@ -490,7 +490,7 @@ impl<'t> AccountComparison<'t> {
                 .find(|new| has_same_secret(old, new) && !self.is_revoked_secret(old, new));
             let is_back = || new.is_some() || self.callers_that_changed_credential(Some(old.id)).is_spared;
             let used = new.and_then(|new| last_recovery_code_use(old, &recovery_code_use_times(new)));
-            match used.or_else(|| self.earlier_recovery_code_use(old).filter(|_| is_back())) {
+            match used.or_else(|| self.last_recorded_recovery_code_use(old).filter(|_| is_back())) {
                 Some(time) => name(Change::CodesUsed, old, Some(time)),
                 None if new.is_some() => {}
                 None if is_replaced(old) => name(Change::Replaced, old, None),

@@ -34,15 +34,15 @@ use holdfast_types::{
     Erasure, Feature, Millis, Realm, RealmNumber,
 };
 
-pub(crate) use self::exemptions::{Exemption, StatesBeforeSparing};
-use self::final_states::{FinalStates, parse_subjects, resource_name};
+pub(crate) use self::exemptions::{Exemption, ErasureStatesBeforeSparing};
+use self::final_states::{FinalErasureStates, parse_subjects, resource_name};
 pub use self::losses::{ErasureToReapply, losses};
 use self::realm_writer::{Edit, RealmWriter};
 
 /// The maximum number of operator decisions in one audit log row, or in one ledger write.
-const DECISIONS_PER_WRITE: usize = 500;
+const OPERATOR_DECISIONS_PER_WRITE: usize = 500;
 /// The caller name under which a restore makes its changes.
-const CALLER: &str = "holdfast";
+const RESTORE_CALLER_NAME: &str = "holdfast";
 
 /// The erasures to re-apply, and the operator's decisions about them.
 pub(crate) struct ErasureReplay<'e> {
@@ -164,10 +164,10 @@ impl ErasureReplay<'_> {
     }
 
     async fn apply_erasures(&self, state: &mut AmendableState) -> Result<ReappliedErasures, ReplayFailure> {
-        self.undo_clock_leap(state).await?;
+        self.undo_unconfirmed_clock_jump(state).await?;
         let (then, mut repeated) = (state.state().stamp.millis(), ReappliedErasures::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
-        if let Some(level) = self.needed_feature().map(Feature::level) {
+        if let Some(level) = self.required_cluster_feature().map(Feature::level) {
             state.apply(Body::RaiseFeatureLevel { level }, then).await?;
         }
         let (all, mut edits) = (unpurged_realms(&*state.view())?, Vec::new());
@@ -176,7 +176,7 @@ impl ErasureReplay<'_> {
         for realm in &all {
             let spared = parse_subjects(&realm.value, self.spared);
             let mut final_states =
-                FinalStates::read(&*state.view(), &realm.value, self.later, spared.clone())?;
+                FinalErasureStates::read(&*state.view(), &realm.value, self.later, spared.clone())?;
             spared
                 .into_iter()
                 .for_each(|subject| final_states.spare(subject, self.now));
@@ -205,7 +205,7 @@ impl ErasureReplay<'_> {
         // that spare accounts from erasure follow as the new cluster's own, because related
         // clusters must learn of them.
         let inherited = ledger::last(&*state.view())?;
-        self.record_spared_in_ledger(state).await?;
+        self.record_exemptions_in_ledger(state).await?;
         let mut stages = ledger::stages(&*state.view())?;
         let paused_until = if self.pause_ms > 0 {
             self.now.plus(self.pause_ms).0
@@ -226,13 +226,13 @@ impl ErasureReplay<'_> {
             ..Stages::default()
         };
         state.apply(Body::Mutate(stages.mutation()), then).await?;
-        self.audit_decisions(state).await?;
+        self.write_decisions_to_audit_log(state).await?;
         Ok(repeated)
     }
 
     /// The newest cluster feature that re-applying the erasures needs. The cluster that wrote a
     /// ledger entry already had the feature for it.
-    fn needed_feature(&self) -> Option<Feature> {
+    fn required_cluster_feature(&self) -> Option<Feature> {
         let of_entries = self.later.entries.iter().map(|entry| match entry.erasure {
             Erasure::Deleted { .. }
             | Erasure::Undeleted(_)
@@ -248,8 +248,8 @@ impl ErasureReplay<'_> {
     }
 
     /// The edits that give a realm and its accounts their final states, each with its time.
-    fn edits_for_realm(&self, realm: &Realm, final_states: &FinalStates) -> Vec<(Millis, Edit)> {
-        let mut edits = withdrawals::withdrawal_edits(self.later, realm, &final_states.merges);
+    fn edits_for_realm(&self, realm: &Realm, final_states: &FinalErasureStates) -> Vec<(Millis, Edit)> {
+        let mut edits = withdrawals::consent_withdrawal_edits(self.later, realm, &final_states.merges);
         // Copy the entries that cancelled a deletion into the new ledger, because no later restore
         // reads them from the related cluster's ledger again.
         edits.extend(
@@ -267,7 +267,7 @@ impl ErasureReplay<'_> {
                 );
             }
         }
-        let changes = final_states.changes_to_apply().into_iter();
+        let changes = final_states.deletion_and_hold_changes().into_iter();
         edits.extend(changes.map(|(account, (time, change))| (time, Edit::Reinstate(account, change))));
         let Some(final_state) = final_states.all.get(&None) else {
             return edits;
@@ -331,7 +331,7 @@ impl ErasureReplay<'_> {
         Ok(())
     }
 
-    async fn record_spared_in_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
+    async fn record_exemptions_in_ledger(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         // The ledger entries about spared accounts must sort after the erasures that they overrule,
         // even if this machine's clock is behind.
         let newest = self
@@ -349,7 +349,7 @@ impl ErasureReplay<'_> {
                 self.exemptions,
                 &RowView::new(state.view(), realm.clone()),
             )?);
-            for some in spared.chunks(DECISIONS_PER_WRITE) {
+            for some in spared.chunks(OPERATOR_DECISIONS_PER_WRITE) {
                 let entries =
                     ledger::append(&*state.view(), some.iter().map(|one| (Some(&realm.value), one)))?;
                 state.apply(Body::Mutate(entries), time).await?;
@@ -359,7 +359,7 @@ impl ErasureReplay<'_> {
     }
 
     /// Records the operator's decisions.
-    async fn audit_decisions(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
+    async fn write_decisions_to_audit_log(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
         if !state.state().has(Feature::AuditLog) {
             return Ok(());
         }
@@ -383,9 +383,9 @@ impl ErasureReplay<'_> {
             .then(|| entry(serde_json::json!({ "pause_ms": self.pause_ms }).to_string(), ""));
         let others = self.decisions.iter().map(|one| entry(one.to_string(), ""));
         let entries: Vec<AuditEntry> = spared.chain(gaps).chain(pause).chain(others).collect();
-        for (row, entries) in (0..).zip(entries.chunks(DECISIONS_PER_WRITE)) {
+        for (row, entries) in (0..).zip(entries.chunks(OPERATOR_DECISIONS_PER_WRITE)) {
             let call = AuditedCall {
-                caller: CALLER.into(),
+                caller: RESTORE_CALLER_NAME.into(),
                 method: "restore".into(),
                 actor: self.actor.actor.clone(),
                 reason: self.actor.reason.clone(),
@@ -418,11 +418,11 @@ impl ErasureReplay<'_> {
 /// [`ReappliedErasures::unmerged`].
 fn accounts_affected_by_later_merges(
     rows: &RowView,
-    final_states: &FinalStates,
+    final_states: &FinalErasureStates,
 ) -> Result<Vec<(String, String)>, EngineError> {
     let name = |account: &AccountId| resource_name(rows.realm(), &Some(account.clone()));
     let mut found = Vec::new();
-    for (account, (_, change)) in final_states.changes_to_apply() {
+    for (account, (_, change)) in final_states.deletion_and_hold_changes() {
         if let Some(survivor) = final_states
             .survivors
             .get(&account)

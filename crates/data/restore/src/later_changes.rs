@@ -86,8 +86,8 @@ impl<'a> LaterChanges<'a> {
 
     /// Notes that the state may not have applied the last log entries up to its position, so that
     /// the log readers cannot verify it against archived digests.
-    pub(crate) fn mark_inexact(mut self) -> Self {
-        self.logs = self.logs.into_iter().map(LogReader::mark_inexact).collect();
+    pub(crate) fn with_possibly_unapplied_entries(mut self) -> Self {
+        self.logs = self.logs.into_iter().map(LogReader::with_possibly_unapplied_entries).collect();
         self
     }
 
@@ -111,7 +111,7 @@ impl<'a> LaterChanges<'a> {
                 // earlier point in time may still use them.
                 history.unwrap_data_keys(&self.preflight.metadata.meta).await?;
                 for (at, log) in self.logs.iter().enumerate().skip(1) {
-                    if !Box::pin(self.read_start_record(&mut history, at, log.cluster_id(), host)).await? {
+                    if !Box::pin(self.read_initial_restrictions(&mut history, at, log.cluster_id(), host)).await? {
                         break;
                     }
                     history.stored_starts = at;
@@ -122,9 +122,9 @@ impl<'a> LaterChanges<'a> {
         Ok(self.history.insert(history))
     }
 
-    /// Loads the start record (the initial restrictions) of the successor cluster `id` into
-    /// `history`. Returns whether the successor has such a record.
-    async fn read_start_record(
+    /// Loads the initial restrictions record of the successor cluster `id` into `history`. Returns
+    /// whether the successor has such a record.
+    async fn read_initial_restrictions(
         &self,
         history: &mut AccountHistory,
         log: usize,
@@ -134,7 +134,7 @@ impl<'a> LaterChanges<'a> {
         let kin = &self.preflight.kin;
         let read = async {
             for place in &kin.places {
-                let start = holdfast_backup::StartRecord::new(place, id);
+                let start = holdfast_backup::InitialRestrictionsRecord::new(place, id);
                 let Some(files) = start.files().await? else {
                     continue;
                 };
@@ -142,15 +142,15 @@ impl<'a> LaterChanges<'a> {
                     let entries = start.read(file, &kin.keys).await?;
                     entries
                         .iter()
-                        .try_for_each(|entry| history.add_start_record_entry(log, entry))?;
+                        .try_for_each(|entry| history.load_initial_restrictions_entry(log, entry))?;
                 }
                 return Ok(true);
             }
             Ok::<_, BackupError>(false)
         };
         match read.await {
-            // A damaged start record only causes a warning, like a damaged log file. The operator
-            // may be restoring because of that damage.
+            // A damaged initial restrictions record only causes a warning, like a damaged log file.
+            // The operator may be restoring because of that damage.
             Err(error) if !error.is_outage() => {
                 host.note(format!(
                     "warning: what cluster {id} began with is worked out from the logs: {error}"
@@ -163,7 +163,7 @@ impl<'a> LaterChanges<'a> {
 
     /// Stores the restrictions that the new cluster in `view` begins with, unless later changes may
     /// be missing.
-    async fn write_start_record(
+    async fn write_initial_restrictions(
         &mut self,
         view: Arc<dyn View>,
         is_known: bool,
@@ -174,7 +174,7 @@ impl<'a> LaterChanges<'a> {
         let (Some(place), Some(key)) = (&self.preflight.new_place, &options.archives_with) else {
             return Ok(());
         };
-        let start = holdfast_backup::StartRecord::new(place, &options.new_id());
+        let start = holdfast_backup::InitialRestrictionsRecord::new(place, &options.new_cluster_id());
         let mut writer = start.begin(key.as_ref(), host.now()).await?;
         let last = self.logs.last().filter(|_| !ending.is_complete);
         let open_end = last.map(|log| (log.cluster_id().to_owned(), log.last_index()));
@@ -182,14 +182,14 @@ impl<'a> LaterChanges<'a> {
         if !is_known || history.stored_starts < successors {
             return writer.abandon().await;
         }
-        Box::pin(history.write_start_record(&view, open_end, &mut writer)).await?;
+        Box::pin(history.write_initial_restrictions(&view, open_end, &mut writer)).await?;
         writer.finish().await
     }
 
     /// Reads what was archived since the last call.
     pub(crate) async fn read_new_files(&mut self, host: &mut dyn RestoreHost) -> Result<(), BackupError> {
         for at in 0..self.logs.len() {
-            if !self.logs[at].list_files().await? {
+            if !self.logs[at].list_unread_files().await? {
                 continue;
             }
             if self.history.is_none() {
@@ -330,7 +330,7 @@ impl<'a> LaterChanges<'a> {
         Box::pin(self.report_differences(state, erasure_replay, &mut changes, host)).await?;
         if erasure_replay.is_some() {
             let is_known = changes.unknown.is_empty() && !has_news;
-            Box::pin(self.write_start_record(state.view(), is_known, &changes.ending, host)).await?;
+            Box::pin(self.write_initial_restrictions(state.view(), is_known, &changes.ending, host)).await?;
         }
         Box::pin(self.read_related_logs(state, erasure_replay, &mut changes, host)).await?;
         host.flush_findings(&changes)?;
@@ -348,7 +348,7 @@ impl<'a> LaterChanges<'a> {
     ) -> Result<(), BackupError> {
         if let Some(history) = &self.history {
             let (later, now, mut sealed) = (history.view(), host.now(), 0);
-            for found in comparison::find_missing_changes(
+            for found in comparison::find_changes_missing_from_state(
                 history,
                 &*later,
                 state.view(),

@@ -18,9 +18,9 @@ use holdfast_storage::engine::Engine;
 use holdfast_types::{Millis, ShardId};
 
 /// Number of log files that are read at the same time.
-const READS_AT_ONCE: usize = 4;
+const CONCURRENT_LOG_FILE_READS: usize = 4;
 /// The log clock may be this far ahead of the time in the name of a log file.
-const CLOCK_SLACK_MS: u64 = 1_000;
+const LOG_CLOCK_TOLERANCE_MS: u64 = 1_000;
 
 /// A step of a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub async fn restore(
         let (archive, keys) = (archive.clone(), keys.clone());
         spawn_eager(async move { Ok::<_, BackupError>((file.last, archive.read(file, &keys).await?)) })
     });
-    let mut contents = stream::iter(reads).buffered(READS_AT_ONCE).boxed();
+    let mut contents = stream::iter(reads).buffered(CONCURRENT_LOG_FILE_READS).boxed();
     while !replay.is_done() {
         let Some((index, content)) = contents.try_next().await? else {
             break;
@@ -152,7 +152,7 @@ impl ReplayEstimate {
             reach.expected_error = require_log_reaches_target(
                 place,
                 &log,
-                PointInTime::Time(time.plus(CLOCK_SLACK_MS + 1)),
+                PointInTime::Time(time.plus(LOG_CLOCK_TOLERANCE_MS + 1)),
                 manifest,
                 shard,
             )
@@ -183,7 +183,7 @@ pub(crate) async fn begin_restore(
     let source = format!(
         "{}/{}/{}",
         manifest.cluster_id,
-        shard.authenticated(),
+        shard.associated_data(),
         shard.rows_digest
     );
     // A manifest of release 0.2.0 has no disk size, so estimate it. Those backups are uncompressed,
@@ -260,7 +260,7 @@ fn require_log_reaches_target(
         PointInTime::Time(time) => last
             .map(|last| last.time)
             .or(shard.time())
-            .is_none_or(|end| time <= end.plus(CLOCK_SLACK_MS)),
+            .is_none_or(|end| time <= end.plus(LOG_CLOCK_TOLERANCE_MS)),
         PointInTime::Newest => log.gap.is_none(),
     };
     match log.gap {

@@ -66,7 +66,7 @@ impl<'k> LogReader<'k> {
 
     /// Notes that `state` may not have applied the last entries up to `last`. The reader then
     /// assumes that every entry takes effect, and checks no digests.
-    pub(crate) fn mark_inexact(self) -> Self {
+    pub(crate) fn with_possibly_unapplied_entries(self) -> Self {
         LogReader {
             is_exact: false,
             ..self
@@ -83,7 +83,7 @@ impl<'k> LogReader<'k> {
             cluster_id: descent.cluster_id.clone(),
             is_before_start: true,
             fork,
-            ..LogReader::after(kin, State::new(SHARD), start).mark_inexact()
+            ..LogReader::after(kin, State::new(SHARD), start).with_possibly_unapplied_entries()
         }
     }
 
@@ -103,7 +103,7 @@ impl<'k> LogReader<'k> {
             cluster_id,
             is_before_start: true,
             fork,
-            ..LogReader::after(kin, State::new(SHARD), last).mark_inexact()
+            ..LogReader::after(kin, State::new(SHARD), last).with_possibly_unapplied_entries()
         }
     }
 
@@ -126,7 +126,7 @@ impl<'k> LogReader<'k> {
     }
 
     /// Lists the files that were not read yet. Returns whether there are any.
-    pub(crate) async fn list_files(&mut self) -> Result<bool, BackupError> {
+    pub(crate) async fn list_unread_files(&mut self) -> Result<bool, BackupError> {
         self.files.clear();
         for (number, place) in self.kin.places.iter().enumerate() {
             let files = LogArchive::new(place, &self.cluster_id).files().await;

@@ -15,7 +15,7 @@ use crate::options::Origin;
 use crate::support::{SHARD, local_error};
 
 #[derive(Clone)]
-pub(crate) struct Metadata {
+pub(crate) struct RestoredStateMetadata {
     pub(crate) meta: Rows,
     pub(crate) state: State,
     /// The last log entry that the restored state has.
@@ -24,7 +24,7 @@ pub(crate) struct Metadata {
     pub(crate) log_end: Option<Millis>,
 }
 
-impl Metadata {
+impl RestoredStateMetadata {
     pub(crate) async fn read(origin: &Origin, keys: &Keys) -> Result<Self, BackupError> {
         let mut meta = Rows::default();
         let (position, log_end) = match origin {
@@ -58,7 +58,7 @@ impl Metadata {
         };
         let stored = meta.get(Family::Meta, &layout::state_key(SHARD))?;
         let state = stored.map_or(Ok(State::new(SHARD)), |bytes| State::decode(&bytes));
-        Ok(Metadata {
+        Ok(RestoredStateMetadata {
             meta,
             state: state.map_err(local_error)?,
             position,
@@ -68,7 +68,7 @@ impl Metadata {
 
     /// Replays the archived log on this metadata up to the wanted point in time. `self` is the
     /// metadata of the backup or of the surviving node.
-    pub(crate) async fn at_target_time(
+    pub(crate) async fn replayed_to_target_time(
         &self,
         origin: &Origin,
         kin: &ClusterFamily,
@@ -78,7 +78,7 @@ impl Metadata {
             && let Some(until) = chosen.until
         {
             let mut log = LogReader::after(kin, metadata.state, metadata.position);
-            log.list_files().await?;
+            log.list_unread_files().await?;
             Box::pin(log.read_into(&mut metadata.meta, until)).await?;
             (metadata.state, metadata.position) = log.into_final_state();
         }

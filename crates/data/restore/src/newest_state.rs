@@ -11,7 +11,7 @@ use crate::load::ReplayEstimate;
 
 /// How far the archived log may lag behind the leader's last heartbeat in the backup location. The
 /// limit is five heartbeat intervals if that is longer.
-const TOLERATED_LAG_MIN: Duration = Duration::from_secs(30);
+const TOLERATED_ARCHIVE_LAG_MIN: Duration = Duration::from_secs(30);
 
 /// Fails if the newest state is wanted, but the backup locations show a later one.
 ///
@@ -59,7 +59,7 @@ pub(crate) async fn require_no_later_activity(
     let Some(own) = all.get(id).filter(|_| chosen.until == Some(PointInTime::Newest)) else {
         return Ok(());
     };
-    let silent_at = own.log_clock().plus(own.timeout().as_millis() as u64);
+    let silent_at = own.log_clock().plus(own.heartbeat_timeout().as_millis() as u64);
     for (other, life) in &all {
         let counts = kin.lineage.relatives.get(other).or(kin.lineage.stored.get(other));
         let is_later = match counts {
@@ -78,8 +78,8 @@ pub(crate) async fn require_no_later_activity(
         }
     }
     let lag = match reach.has_log {
-        true => TOLERATED_LAG_MIN.max(own.interval() * 5),
-        false if chosen.manifest.name.starts_with(SCHEDULED_BACKUP_PREFIX) => own.timeout(),
+        true => TOLERATED_ARCHIVE_LAG_MIN.max(own.heartbeat_interval() * 5),
+        false if chosen.manifest.name.starts_with(SCHEDULED_BACKUP_PREFIX) => own.heartbeat_timeout(),
         // Without a log archive, the operator expects only the state at the time of the backup.
         false => return Ok(()),
     };

@@ -93,7 +93,7 @@ impl RestoreOptions {
         }
     }
 
-    pub(crate) fn new_id(&self) -> String {
+    pub(crate) fn new_cluster_id(&self) -> String {
         self.new.cluster_id.to_string()
     }
 }

@@ -16,7 +16,7 @@ use crate::options::{Purpose, RestoreHost};
 use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
-    PlanLine, TOPIC_ERASED, UNDELETED, VERB_ALWAYS, VERB_ONLY_WITH_REPLACE, VERB_REPEAT, VERB_SPARE,
+    PlanLine, ERASURE_CHANGE_TOPIC, UNDELETED_EVENT_NAME, PLAN_VERB_ALWAYS_REAPPLY, PLAN_VERB_ONLY_WITH_REPLACE, PLAN_VERB_REAPPLY, PLAN_VERB_SPARE,
     change_topic, plan_line_error,
 };
 use crate::support::local_error;
@@ -37,23 +37,23 @@ impl Preflight<'_> {
         writeln!(
             out,
             "# What happened after the restored point in time in cluster {} and its successors.\n\
-             # To take a mistake back, change the first word of its lines to `{VERB_SPARE}`, and restore with --with-plan FILE.\n\
+             # To take a mistake back, change the first word of its lines to `{PLAN_VERB_SPARE}`, and restore with --with-plan FILE.\n\
              # Of the lines about one thing, the last that is not spared counts.\n\
-             # `{VERB_ALWAYS}` cannot be spared. `{VERB_ONLY_WITH_REPLACE}` is re-applied only with --replace. Deleting a line spares nothing.",
+             # `{PLAN_VERB_ALWAYS_REAPPLY}` cannot be spared. `{PLAN_VERB_ONLY_WITH_REPLACE}` is re-applied only with --replace. Deleting a line spares nothing.",
             self.origin.cluster_id()
         )
         .map_err(local_error)?;
         let write = |line: PlanLine| {
             let verb = match change_topic(&line.what).as_deref() {
-                None => VERB_ALWAYS,
+                None => PLAN_VERB_ALWAYS_REAPPLY,
                 Some(topic)
                     if sparing.spares_line(&line)
-                        || (topic == TOPIC_ERASED && self.options.spared.contains(&line.name)) =>
+                        || (topic == ERASURE_CHANGE_TOPIC && self.options.spared.contains(&line.name)) =>
                 {
-                    VERB_SPARE
+                    PLAN_VERB_SPARE
                 }
-                Some(topic) if [TOPIC_ERASED, UNDELETED].contains(&topic) || replaces => VERB_REPEAT,
-                Some(_) => VERB_ONLY_WITH_REPLACE,
+                Some(topic) if [ERASURE_CHANGE_TOPIC, UNDELETED_EVENT_NAME].contains(&topic) || replaces => PLAN_VERB_REAPPLY,
+                Some(_) => PLAN_VERB_ONLY_WITH_REPLACE,
             };
             count += 1;
             writeln!(out, "{verb} {line}").map_err(local_error)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{
     BackupError, ClusterFamily, Generations, LaterErasures, Liveness, LogArchive, Place, Provenance,
-    RefusalKind, StateScope, shell_quote, time_text,
+    RefusalKind, AvailableState, shell_quote, time_text,
 };
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::View;
@@ -13,7 +13,7 @@ use holdfast_types::Millis;
 use serde_json::{Value, json};
 
 use crate::load::ReplayEstimate;
-use crate::metadata::Metadata;
+use crate::metadata::RestoredStateMetadata;
 use crate::newest_state::{require_no_later_activity, require_no_successor};
 use crate::options::{Origin, Purpose, RestoreHost, RestoreOptions};
 use crate::root_key::DataKeys;
@@ -25,7 +25,7 @@ pub struct Preflight<'o> {
     pub(crate) generations: Generations,
     pub(crate) kin: ClusterFamily,
     /// The meta column family of the backup or of the surviving node.
-    pub(crate) metadata: Metadata,
+    pub(crate) metadata: RestoredStateMetadata,
     /// The new cluster's backup location. Set only for a restore with `--replace` or `--copy`,
     /// which records its origin there.
     pub(crate) new_place: Option<Place>,
@@ -63,7 +63,7 @@ impl<'o> Preflight<'o> {
                 return Err(error);
             }
         }
-        let metadata = Metadata::read(&origin, &kin.keys).await?;
+        let metadata = RestoredStateMetadata::read(&origin, &kin.keys).await?;
         let latest = reach.as_ref().map_or(metadata.time(), |reach| reach.time);
         let mut preflight = Preflight {
             options,
@@ -77,7 +77,7 @@ impl<'o> Preflight<'o> {
             decisions: Vec::new(),
         };
         let later = preflight
-            .read_ledgers(StateScope::EarlierMeta(latest), &preflight.metadata.meta)
+            .read_ledgers(AvailableState::EarlierMeta(latest), &preflight.metadata.meta)
             .await?;
         if let Some(purpose) = options.purpose {
             Box::pin(preflight.check_purpose(purpose, &later)).await?;
@@ -95,7 +95,7 @@ impl<'o> Preflight<'o> {
         if let Some(warning) = preflight.stale_survivor_warning().await? {
             host.note(warning);
         }
-        preflight.require_same_options()?;
+        preflight.require_options_match_earlier_attempt()?;
         Box::pin(preflight.check_root_key(&later)).await?;
         Ok(preflight)
     }
@@ -134,7 +134,7 @@ impl<'o> Preflight<'o> {
     /// Reads the ledgers. Fails if erasures may be missing, unless the operator has accepted that.
     pub(crate) async fn read_ledgers(
         &self,
-        known: StateScope,
+        known: AvailableState,
         view: &dyn View,
     ) -> Result<LaterErasures, BackupError> {
         let (mut later, options) = (Box::pin(self.kin.read_ledgers(known, view)).await?, self.options);
@@ -178,7 +178,7 @@ impl<'o> Preflight<'o> {
             _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
             // The keys may have changed between the backup and the point in time.
             Err(_) if options.root.keys.is_some() => {
-                let then = self.metadata.at_target_time(&self.origin, &self.kin).await?;
+                let then = self.metadata.replayed_to_target_time(&self.origin, &self.kin).await?;
                 DataKeys::open(&then.meta, options, is_needed).await.map(drop)
             }
             tried => tried.map(drop),
@@ -192,7 +192,7 @@ impl<'o> Preflight<'o> {
         );
         let answers = self.kin.lineage.decisions(&stages);
         let is_open = |id: &&String| {
-            let is_told = self.kin.joined.contains(*id) || self.generations.is_named_by_a_restore(id);
+            let is_told = self.kin.joined.contains(*id) || self.generations.is_in_any_provenance(id);
             !is_told && !answers.contains_key(*id) && !stages.ancestors.contains(id)
         };
         if let Some(other) = later.related.iter().find(is_open) {
@@ -375,9 +375,9 @@ impl<'o> Preflight<'o> {
     }
 
     /// Fails if the options contradict what an earlier attempt has recorded for this cluster ID.
-    fn require_same_options(&self) -> Result<(), BackupError> {
+    fn require_options_match_earlier_attempt(&self) -> Result<(), BackupError> {
         let (id, place) = (
-            self.options.new_id(),
+            self.options.new_cluster_id(),
             self.new_place.as_ref().map(Place::location),
         );
         let Some(earlier) = self.generations.provenance_of_earlier_attempt(&id) else {
@@ -430,7 +430,7 @@ impl<'o> Preflight<'o> {
         let mut relatives = self.kin.lineage.stored.clone();
         relatives.extend(self.options.relatives.clone().into_iter().chain(tests));
         Some(Provenance {
-            cluster_id: self.options.new_id(),
+            cluster_id: self.options.new_cluster_id(),
             place: self.new_place.as_ref().map(Place::location),
             is_copy,
             generation: if is_copy { 1 } else { replaced.unwrap_or(1) + 1 },

@@ -13,7 +13,7 @@ mod old_location;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind, StateScope};
+use holdfast_backup::{BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind, AvailableState};
 use holdfast_consensus::{AmendableState, LogPosition, RestoredBackupState, bootstrap_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
@@ -68,15 +68,15 @@ impl<'o> Preflight<'o> {
                 .try_for_each(|later| options.sparing.require_sparing_decision(later))?;
         }
         if !self.replaces.is_empty() && !options.without_fence {
-            let possible = self.generations.fence(&self.replaces, &options.new_id()).await?;
-            fence.insert(possible).require_stopped(&options.running).await?;
+            let possible = self.generations.prepare_fence(&self.replaces, &options.new_cluster_id()).await?;
+            fence.insert(possible).require_old_clusters_stopped(&options.running).await?;
         }
         self.warn_of_unclean_shutdowns(host).await?;
         if let Some(place) = &self.new_place {
             place.require_writable().await?;
         }
         Box::pin(self.check_spared_lines_and_actors(host)).await?;
-        self.decisions.extend(options.sparing.decisions());
+        self.decisions.extend(options.sparing.decisions_for_audit_log());
         self.decisions
             .extend(options.keeps_sessions.then(|| json!({ "keep_sessions": true })));
         Ok(Restore {
@@ -110,7 +110,7 @@ impl Restore<'_> {
         );
         if let Some(fence) = &self.fence {
             // The old cluster may have been started during the copy.
-            fence.require_stopped(&self.preflight.options.running).await?;
+            fence.require_old_clusters_stopped(&self.preflight.options.running).await?;
         }
         if let Some((place, descent)) = self.preflight.new_place.as_ref().zip(descent.as_ref()) {
             self.preflight.generations.write_origin(place, descent).await?;
@@ -129,7 +129,7 @@ impl Restore<'_> {
             later_changes.fenced = last_writes.confirmed;
             Box::pin(
                 self.preflight
-                    .complete_old_backup_location(&*later_changes.view, &copied.state, host),
+                    .complete_old_ledger_and_log_archive(&*later_changes.view, &copied.state, host),
             )
             .await?;
             let mut pending = pending;
@@ -155,7 +155,7 @@ impl Restore<'_> {
                 // cluster.
                 load::begin_restore(&chosen.manifest, engine.clone()).await?;
             }
-            fence.claim(host.now()).await?;
+            fence.claim_old_clusters(host.now()).await?;
         }
         let Origin::Backup(chosen) = &self.preflight.origin else {
             let survivor = AmendableState::of_survivor(engine.clone(), SHARD)
@@ -234,7 +234,7 @@ impl Restore<'_> {
         host: &mut dyn RestoreHost,
     ) -> Result<PendingErasures, BackupError> {
         let (options, view) = (self.preflight.options, &later_changes.view);
-        let mut later = self.preflight.read_ledgers(StateScope::All, &**view).await?;
+        let mut later = self.preflight.read_ledgers(AvailableState::All, &**view).await?;
         let mut spared = options.spared.clone();
         let (kept, exemptions) =
             options
@@ -281,7 +281,7 @@ impl Restore<'_> {
     /// Records the log position that the new cluster really begins with. It may differ from the
     /// position that was stored before the wait for the old cluster to stop, or by an earlier
     /// attempt.
-    async fn record_final_state(
+    async fn record_final_log_position(
         &self,
         copied: &CopiedState,
         descent: &mut Provenance,
@@ -292,7 +292,7 @@ impl Restore<'_> {
             self.preflight.generations.revise_origin(place, descent).await?;
         }
         match &self.fence {
-            Some(fence) => fence.revise(descent).await,
+            Some(fence) => fence.revise_restored_position(descent).await,
             None => Ok(()),
         }
     }
@@ -307,7 +307,7 @@ impl Restore<'_> {
         host: &mut dyn RestoreHost,
     ) -> Result<Report, BackupError> {
         if let Some(descent) = &mut descent {
-            Box::pin(self.record_final_state(&copied, descent)).await?;
+            Box::pin(self.record_final_log_position(&copied, descent)).await?;
         }
         let options = self.preflight.options;
         let mut state = match &copied.restored {

@@ -130,7 +130,7 @@ impl DataKeys {
             }
             Err(_) => {}
         }
-        let receipt_key = ReceiptKey::new(&options.new_id(), DataKey::random());
+        let receipt_key = ReceiptKey::new(&options.new_cluster_id(), DataKey::random());
         let data_key = DataKey::random();
         let wrapped = root.wrap(&[receipt_key.seed().clone(), data_key.clone()]).await;
         let wrapped = wrapped.map_err(|error| root_key_refusal("--give-up-secrets", &error, ""))?;

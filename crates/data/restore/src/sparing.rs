@@ -11,19 +11,19 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
 
-pub(crate) use self::erasures::{LedgerEvent, erasure_lines, lifecycle_event};
+pub(crate) use self::erasures::{LedgerEvent, erasure_plan_lines, lifecycle_event};
 use crate::account_history::{AccountHistory, Action, Author, Step};
 
-pub(crate) const VERB_SPARE: &str = "spare";
-pub(crate) const VERB_REPEAT: &str = "repeat";
+pub(crate) const PLAN_VERB_SPARE: &str = "spare";
+pub(crate) const PLAN_VERB_REAPPLY: &str = "repeat";
 /// The first word of a plan line that is always re-applied: the operator cannot exclude it.
-pub(crate) const VERB_ALWAYS: &str = "always";
+pub(crate) const PLAN_VERB_ALWAYS_REAPPLY: &str = "always";
 /// The first word of a line that only a restore with `--replace` re-applies.
-pub(crate) const VERB_ONLY_WITH_REPLACE: &str = "name";
+pub(crate) const PLAN_VERB_ONLY_WITH_REPLACE: &str = "name";
 /// The [`change_topic`] that a deletion and its purge share, because the operator excludes both or
 /// neither.
-pub(crate) const TOPIC_ERASED: &str = "erased";
-pub(crate) const UNDELETED: &str = "undeleted";
+pub(crate) const ERASURE_CHANGE_TOPIC: &str = "erased";
+pub(crate) const UNDELETED_EVENT_NAME: &str = "undeleted";
 
 /// A line of the plan: one later change.
 pub(crate) struct PlanLine {
@@ -85,8 +85,8 @@ pub(crate) fn resource_name(realm: &Realm, id: Option<&AccountId>) -> String {
 /// the earlier. `None`: the operator cannot exclude this change.
 pub(crate) fn change_topic(what: &str) -> Option<String> {
     match what.split_once(':').unwrap_or((what, "")) {
-        ("deleted" | "purged", "") => Some(TOPIC_ERASED.into()),
-        ("credentials" | "identifiers" | "merged" | UNDELETED, "") => Some(what.into()),
+        ("deleted" | "purged", "") => Some(ERASURE_CHANGE_TOPIC.into()),
+        ("credentials" | "identifiers" | "merged" | UNDELETED_EVENT_NAME, "") => Some(what.into()),
         // These share a topic, because a plan is made without the restored accounts, and so cannot
         // tell a shortened restriction from a new one.
         ("restricted" | "shortened" | "lifted", code) => Some(format!("restriction:{code}")),
@@ -136,20 +136,20 @@ impl ExemptedChanges {
                 }
                 _ => {
                     return Err(wrong(format!(
-                        "it must have `{VERB_REPEAT}` or `{VERB_SPARE}`, a name, a change and a time"
+                        "it must have `{PLAN_VERB_REAPPLY}` or `{PLAN_VERB_SPARE}`, a name, a change and a time"
                     )));
                 }
             };
             let time = parse_time(time).ok_or_else(|| wrong(format!("`{time}` is not a time")))?;
             match (verb.as_str(), change_topic(what)) {
-                (VERB_SPARE, Some(topic)) => {
+                (PLAN_VERB_SPARE, Some(topic)) => {
                     sparing.lines.insert((name.to_owned(), topic, time), number);
                 }
-                (VERB_SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
-                (VERB_REPEAT | VERB_ALWAYS | VERB_ONLY_WITH_REPLACE, _) => {}
+                (PLAN_VERB_SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
+                (PLAN_VERB_REAPPLY | PLAN_VERB_ALWAYS_REAPPLY | PLAN_VERB_ONLY_WITH_REPLACE, _) => {}
                 _ => {
                     return Err(wrong(format!(
-                        "it begins with `{verb}`, not with `{VERB_REPEAT}` or `{VERB_SPARE}`"
+                        "it begins with `{verb}`, not with `{PLAN_VERB_REAPPLY}` or `{PLAN_VERB_SPARE}`"
                     )));
                 }
             }
@@ -209,7 +209,7 @@ impl ExemptedChanges {
     }
 
     /// The decisions, for the audit log.
-    pub(crate) fn decisions(&self) -> impl Iterator<Item = Value> {
+    pub(crate) fn decisions_for_audit_log(&self) -> impl Iterator<Item = Value> {
         let actors = self.actors.iter().map(|actor| json!({ "spare_by_actor": actor }));
         let lines = self
             .lines
@@ -222,7 +222,7 @@ impl ExemptedChanges {
 pub(crate) fn plan_line_error(number: usize, why: &str) -> BackupError {
     RefusalKind::Input.because(
         format!("line {number} of the plan is wrong: {why}"),
-        format!("change only first words, to `{VERB_SPARE}`; --plan FILE writes a new plan"),
+        format!("change only first words, to `{PLAN_VERB_SPARE}`; --plan FILE writes a new plan"),
     )
 }
 

@@ -14,7 +14,7 @@ use holdfast_formats::files::{self, beside, is_same_file};
 use crate::{Error, ErrorKind};
 
 /// The prefix of the cursor file's line with the name of a snapshot.
-const SNAPSHOT_PREFIX: &str = "\nsnapshot ";
+const SNAPSHOT_LINE_PREFIX: &str = "\nsnapshot ";
 
 /// The content of a cursor file.
 #[derive(Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl CursorFile {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
             Err(error) => return Err(Error::io(path.display(), &error)),
         };
-        let (text, snapshot) = match text.split_once(SNAPSHOT_PREFIX) {
+        let (text, snapshot) = match text.split_once(SNAPSHOT_LINE_PREFIX) {
             Some((text, name)) => (text, Some(name.trim().to_owned())),
             None => (text.as_str(), None),
         };
@@ -74,7 +74,7 @@ impl CursorFile {
     pub(crate) fn store(&self, cursor: &[u8], snapshot: Option<&str>) -> Result<(), Error> {
         let cursor = STANDARD.encode(cursor);
         let text = match snapshot {
-            Some(name) => format!("{cursor}{SNAPSHOT_PREFIX}{name}\n"),
+            Some(name) => format!("{cursor}{SNAPSHOT_LINE_PREFIX}{name}\n"),
             None => format!("{cursor}\n"),
         };
         files::replace(&self.path, text.as_bytes()).map_err(|error| Error::io(self.path.display(), &error))

@@ -8,8 +8,8 @@ use holdfast_client::v1;
 use crate::Error;
 use crate::address::{Address, read_password_file};
 use crate::encoding::ChangeFormat;
-use crate::nats::Nats;
-use crate::postgres::Postgres;
+use crate::nats::NatsSink;
+use crate::postgres::PostgresSink;
 use crate::sink::{Notify, Sink};
 
 /// A NATS or PostgreSQL server that changes are written to. It is not connected yet.
@@ -87,8 +87,8 @@ impl Destination {
             password,
         } = self;
         Ok(match server {
-            ServerKind::Nats => Box::new(Box::pin(Nats::open(address, password, options)).await?),
-            ServerKind::Postgres => Box::new(Box::pin(Postgres::open(address, password, options)).await?),
+            ServerKind::Nats => Box::new(Box::pin(NatsSink::open(address, password, options)).await?),
+            ServerKind::Postgres => Box::new(Box::pin(PostgresSink::open(address, password, options)).await?),
         })
     }
 }

@@ -33,7 +33,7 @@ impl Origin {
     /// The suffix that makes a change's id unique. In a snapshot, it is the snapshot's name.
     /// Changes to items do not raise the account's revision, so they get their time, request ID and
     /// first item.
-    pub(crate) fn id_suffix(&self, change: &v1::AccountChange) -> String {
+    pub(crate) fn unique_change_id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
             v1::ChangeKind::ItemsChanged => {
@@ -146,7 +146,7 @@ impl CloudEvent {
             "" => format!("//holdfast/{realm}"),
             cluster => format!("//holdfast/{realm}?cluster={cluster}"),
         };
-        let suffix = origin.id_suffix(&item.change);
+        let suffix = origin.unique_change_id_suffix(&item.change);
         let data = ChangePayload::from(item);
         let change = &data.change;
         let kind = change.kind.to_lowercase();

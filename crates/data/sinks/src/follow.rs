@@ -110,7 +110,7 @@ fn cursor_file_hint(refused: RefusedCursor, error: &ClientError) -> String {
     match refused {
         RefusedCursor::Expired => format!(
             "delete the cursor file, if there is one, and begin again with --snapshot{}",
-            oldest_time_hint(error)
+            oldest_available_time_hint(error)
         ),
         RefusedCursor::OtherStream => {
             "the cursor file belongs to another cluster, realm or set of filters; name another file, or \
@@ -121,7 +121,7 @@ fn cursor_file_hint(refused: RefusedCursor, error: &ClientError) -> String {
 }
 
 /// A hint with the earliest time for `--since`. Empty if the error does not state it.
-fn oldest_time_hint(error: &ClientError) -> String {
+fn oldest_available_time_hint(error: &ClientError) -> String {
     let oldest = error
         .metadata
         .get("oldest_time_ms")

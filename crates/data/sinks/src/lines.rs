@@ -69,7 +69,7 @@ impl Lines {
     /// `NoLongerWanted` if the reader has closed the pipe, as `| head` does.
     async fn write_lines(&mut self, lines: Vec<u8>) -> Result<Written, Error> {
         let lines = Arc::new(lines);
-        self.reopen_if_gone()?;
+        self.reopen_if_moved_or_deleted()?;
         loop {
             match self.append(lines.clone()).await {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -77,7 +77,7 @@ impl Lines {
                 }
                 other => other.map_err(|error| Error::io(self.path.display(), &error))?,
             }
-            if !self.reopen_if_gone()? {
+            if !self.reopen_if_moved_or_deleted()? {
                 return Ok(Written::Stored);
             }
         }
@@ -102,7 +102,7 @@ impl Lines {
     }
 
     /// Reopens the output file if it was moved, replaced or deleted. Returns whether it did.
-    fn reopen_if_gone(&mut self) -> Result<bool, Error> {
+    fn reopen_if_moved_or_deleted(&mut self) -> Result<bool, Error> {
         let path = self.path.display();
         let open = self.file.metadata().map_err(|error| Error::io(&path, &error))?;
         let is_open = |named: std::fs::Metadata| (named.dev(), named.ino()) == (open.dev(), open.ino());

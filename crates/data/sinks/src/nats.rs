@@ -44,7 +44,7 @@ const UNACKNOWLEDGED_CHANGES_MAX: usize = 256;
 type LastServerError = Arc<Mutex<Option<String>>>;
 
 /// A sink that publishes to a subject of NATS JetStream.
-pub(crate) struct Nats {
+pub(crate) struct NatsSink {
     /// The URL without user name, password and options, for messages.
     name: String,
     subject: String,
@@ -71,7 +71,7 @@ struct PendingChange {
     may_be_stored: bool,
 }
 
-impl Nats {
+impl NatsSink {
     /// Connects. Creates a stream if none stores the subject.
     pub(crate) async fn open(
         mut address: Address,
@@ -118,7 +118,7 @@ impl Nats {
             connect(login.clone(), &servers, &subjects, wanted.as_deref(), notify)
         })
         .await?;
-        Ok(Nats {
+        Ok(NatsSink {
             name,
             subject,
             erases,
@@ -148,7 +148,7 @@ impl Nats {
         for (mut change, ended) in changes.into_iter().zip(ended) {
             match ended {
                 Ok(ack)
-                    if !ack.duplicate || change.may_be_stored || self.has_original_message(&ack).await =>
+                    if !ack.duplicate || change.may_be_stored || self.has_original_of_duplicate(&ack).await =>
                 {
                     self.may_repeat &= ack.duplicate;
                     if self.erases && erase::is_purge(&change.item.change) {
@@ -227,7 +227,7 @@ impl Nats {
 
     /// Whether the stream still has the original of a duplicate message. False if that is unknown,
     /// because delivery is at least once.
-    async fn has_original_message(&mut self, ack: &PublishAck) -> bool {
+    async fn has_original_of_duplicate(&mut self, ack: &PublishAck) -> bool {
         let Ok(stream) = self.context.get_stream_no_info(&ack.stream).await else {
             return false;
         };
@@ -286,7 +286,7 @@ impl Nats {
 }
 
 #[async_trait]
-impl Sink for Nats {
+impl Sink for NatsSink {
     async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
         for group in split_by_distinct_accounts(batch.changes) {
             let unsent = |change: v1::AccountChange| PendingChange {
@@ -353,7 +353,7 @@ fn split_by_distinct_accounts(changes: Vec<v1::AccountChange>) -> Vec<Vec<v1::Ac
 fn message_id(subject: &str, format: ChangeFormat, change: &v1::AccountChange, origin: &Origin) -> String {
     let time = change.change_time.unwrap_or_default();
     let image = if change.account.is_some() { "+" } else { "" };
-    let snapshot = origin.id_suffix(change);
+    let snapshot = origin.unique_change_id_suffix(change);
     format!(
         "{subject}@{}@{}@{}@{}.{:09}@{}{image}{snapshot}",
         format as u8, change.name, change.revision, time.seconds, time.nanos, change.kind

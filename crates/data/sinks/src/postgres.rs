@@ -34,7 +34,7 @@ use crate::{Error, ErrorKind};
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A sink that keeps a PostgreSQL table equal to the accounts.
-pub(crate) struct Postgres {
+pub(crate) struct PostgresSink {
     server: Server,
     table: Table,
     /// Only accounts in these states have a row. Empty: all that are not purged.
@@ -49,7 +49,7 @@ pub(crate) struct Postgres {
     notify: Notify,
 }
 
-impl Postgres {
+impl PostgresSink {
     /// Connects. Creates the table if it does not exist.
     ///
     /// # Errors
@@ -71,7 +71,7 @@ impl Postgres {
             connect_and_prepare(&server, &table)
         })
         .await?;
-        Ok(Postgres {
+        Ok(PostgresSink {
             server,
             table,
             states: options.states.to_vec(),
@@ -95,7 +95,7 @@ impl Postgres {
             .table
             .compare_and_set_cursor(&transaction, &self.cursor, cursor)
             .await?;
-        if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.is_earlier_cursor(stored)) {
+        if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.may_precede_last_written_cursor(stored)) {
             transaction.rollback().await?;
             self.cursor = self.table.prepare(&mut client).await?;
             self.has_rows = !self.cursor.is_empty();
@@ -135,7 +135,7 @@ impl Postgres {
 
     /// Whether the stored cursor may be older than the last one that this process wrote, as after a
     /// failover to a lagging standby. A competing process would have stored a newer cursor.
-    fn is_earlier_cursor(&self, stored: &[u8]) -> bool {
+    fn may_precede_last_written_cursor(&self, stored: &[u8]) -> bool {
         let position = |cursor: &[u8]| {
             let request = v1::WatchAccountsRequest {
                 // Decoding a cursor needs only the stream's filter, so any realm name will do.
@@ -160,7 +160,7 @@ impl Postgres {
 }
 
 #[async_trait]
-impl Sink for Postgres {
+impl Sink for PostgresSink {
     async fn write(&mut self, batch: Batch) -> Result<Written, Error> {
         if batch.changes.is_empty() && batch.cursor == self.cursor {
             return Ok(Written::Stored);

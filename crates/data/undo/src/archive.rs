@@ -76,7 +76,7 @@ impl Archive {
     /// The corrections that were made to the cluster's clock since the full backup.
     pub(crate) async fn clock_corrections(&self) -> Result<Corrections, Error> {
         let archive = LogArchive::new(&self.backups.place, &self.manifest.cluster_id);
-        let found = archive.corrections(&self.log, &self.backups.keys).await?;
+        let found = archive.read_clock_corrections(&self.log, &self.backups.keys).await?;
         Ok(found.corrections)
     }
 
@@ -121,7 +121,7 @@ impl Archive {
                 }
                 index += 1;
                 let Some(command) = command else { continue };
-                apply(&mut state, &mut tables, index, &without_test_checks(command)).map_err(|error| {
+                apply(&mut state, &mut tables, index, &without_test_build_checks(command)).map_err(|error| {
                     match error {
                         ApplyError::Tables(error) => error,
                         other => Error::damaged(other),
@@ -162,7 +162,7 @@ impl Archive {
 
 /// Removes the consistency checks that test builds attach to a command, because the replay lacks
 /// the rows that they compare.
-fn without_test_checks(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
+fn without_test_build_checks(mut command: holdfast_machine::Command) -> holdfast_machine::Command {
     if let holdfast_machine::Body::Sequenced(sequenced) = &mut command.body {
         sequenced.evaluated.clear();
     }
@@ -173,7 +173,7 @@ fn without_test_checks(mut command: holdfast_machine::Command) -> holdfast_machi
 async fn current_position(cluster: &Cluster) -> Result<(String, ConsistencyToken), Error> {
     let request = v1::BatchGetAccountsRequest {
         parent: cluster.realm.clone(),
-        names: vec![cluster.name("any")],
+        names: vec![cluster.account_resource_name("any")],
         ..Default::default()
     };
     let read = cluster.client.batch_get_accounts(request, &cluster.call).await?;

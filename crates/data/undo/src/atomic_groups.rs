@@ -45,10 +45,10 @@ pub(crate) fn build_atomic_groups(plans: &mut [Plan]) -> AtomicGroups {
             count += 1;
         }
     }
-    drop_no_op_chains(plans, sets.clone());
+    drop_groups_that_cancel_out(plans, sets.clone());
     let mut atomic_groups = AtomicGroups::new();
     for (at, plan) in plans.iter_mut().enumerate() {
-        skip_unsafe_changes(&mut plan.edit);
+        skip_changes_risking_unauthorized_access(&mut plan.edit);
         for change in &mut plan.edit.changes {
             let Some(number) = &mut change.atomic_group else {
                 continue;
@@ -76,7 +76,7 @@ pub(crate) fn build_atomic_groups(plans: &mut [Plan]) -> AtomicGroups {
                 atomic_group.plans.insert(at);
                 plan.edit.changes.push(Change {
                     atomic_group: Some(number),
-                    ..Change::skipped(field.group(), Conflict::Changed)
+                    ..Change::skipped(field.name_in_change_events(), Conflict::Changed)
                 });
             }
         }
@@ -85,17 +85,17 @@ pub(crate) fn build_atomic_groups(plans: &mut [Plan]) -> AtomicGroups {
 }
 
 /// Whether two changes are for the same field, and both belong to atomic groups.
-fn are_same_field_steps(one: &Change, next: &Change) -> bool {
+fn are_atomic_changes_of_same_field(one: &Change, next: &Change) -> bool {
     one.atomic_group.is_some() && next.atomic_group.is_some() && one.field == next.field
 }
 
 /// Drops each sequence of atomic groups whose combined effect leaves every field unchanged. Such
 /// sequences occur if the selected job includes an earlier undo.
-fn drop_no_op_chains(plans: &mut [Plan], mut chains: DisjointSets) {
+fn drop_groups_that_cancel_out(plans: &mut [Plan], mut chains: DisjointSets) {
     let mut needed = Vec::new();
     for steps in plans
         .iter()
-        .flat_map(|plan| plan.edit.changes.chunk_by(are_same_field_steps))
+        .flat_map(|plan| plan.edit.changes.chunk_by(are_atomic_changes_of_same_field))
     {
         let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
         let Some(number) = newest.atomic_group else {
@@ -122,8 +122,8 @@ fn drop_no_op_chains(plans: &mut [Plan], mut chains: DisjointSets) {
 /// Skips the changes of atomic groups that could give someone unauthorized access. Restrictions and
 /// credentials need separate requests in a safe order. A run may stop after any request, so none
 /// may restore, even temporarily, an identifier or a secret that only the job had added.
-fn skip_unsafe_changes(edit: &mut Edit) {
-    for steps in edit.changes.chunk_by_mut(are_same_field_steps) {
+fn skip_changes_risking_unauthorized_access(edit: &mut Edit) {
+    for steps in edit.changes.chunk_by_mut(are_atomic_changes_of_same_field) {
         let (newest, oldest) = (&steps[0], &steps[steps.len() - 1]);
         if newest.atomic_group.is_none() {
             continue;
@@ -154,7 +154,7 @@ fn skip_unsafe_changes(edit: &mut Edit) {
 pub(crate) fn merge_consecutive_changes(edit: &mut Edit) {
     let stays = |change: &Change| matches!(change.outcome, Outcome::Left(_));
     edit.changes.dedup_by(|older, newer| {
-        let is_one = are_same_field_steps(newer, older) && stays(older) == stays(newer);
+        let is_one = are_atomic_changes_of_same_field(newer, older) && stays(older) == stays(newer);
         if is_one {
             newer.to = older.to.take();
         }

@@ -15,11 +15,11 @@ use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
-use crate::field::{is_same_ignoring_logins, is_same_value};
+use crate::field::{is_same_ignoring_login_updates, is_same_value};
 use crate::sessions::AddedLoginMethods;
 use crate::sets::DisjointSets;
 use crate::survey::{Event, JobScan};
-use crate::ties::{RevertDependencies, Tie};
+use crate::ties::{RevertDependencies, RevertTogetherReason};
 use crate::timeline::{Entry, Timeline};
 use crate::{Change, Conflict, Edit, Error, Field, Job, Outcome, Value};
 
@@ -39,14 +39,14 @@ pub(crate) struct Plan {
     pub(crate) last_event: Millis,
     /// The sets of this account's changes that must be reverted together. Until the atomic groups
     /// are built, [`Change::atomic_group`] is an index into this list.
-    pub(crate) tied_sets: Vec<TiedChanges>,
+    pub(crate) tied_sets: Vec<ChangesRevertedTogether>,
 }
 
 /// The changes of one log entry to one account that must be reverted in a single request.
 #[derive(Default)]
-pub(crate) struct TiedChanges {
+pub(crate) struct ChangesRevertedTogether {
     pub(crate) index: u64,
-    pub(crate) ties: Vec<Tie>,
+    pub(crate) ties: Vec<RevertTogetherReason>,
     pub(crate) conflict: Option<Conflict>,
     /// The changed fields. Once the [`Plan`] is built, this lists only the fields that already have
     /// their previous value again, and so need no revert.
@@ -54,18 +54,18 @@ pub(crate) struct TiedChanges {
 }
 
 #[derive(Default)]
-struct FieldStep {
+struct FieldRevertStep {
     before: Option<Value>,
     index: u64,
-    /// The index of the [`TiedChanges`] that this change must be reverted with. `None`: this step
-    /// covers one or more consecutive changes that can be reverted on their own.
+    /// The index of the [`ChangesRevertedTogether`] that this change must be reverted with. `None`:
+    /// this step covers one or more consecutive changes that can be reverted on their own.
     tied_set: Option<usize>,
 }
 
 #[derive(Default)]
 struct FieldHistory {
     /// The job's changes of the field, oldest first.
-    steps: Vec<FieldStep>,
+    steps: Vec<FieldRevertStep>,
     conflict: Option<Conflict>,
 }
 
@@ -80,9 +80,9 @@ pub(crate) struct JobChangeTracker<'b> {
     /// For each field that someone has already set back to its value before the job: the value that
     /// the job had set.
     reverted_job_values: BTreeMap<Field, Option<Value>>,
-    pub(crate) tied_sets: Vec<TiedChanges>,
+    pub(crate) tied_sets: Vec<ChangesRevertedTogether>,
     /// The fields with a change that must be reverted together with other changes (see
-    /// [`TiedChanges`]).
+    /// [`ChangesRevertedTogether`]).
     tied: BTreeSet<Field>,
     /// Items that have expired, so that a transaction which changed them cannot be reverted. No
     /// other change of these items may be reverted either.
@@ -128,7 +128,7 @@ pub(crate) fn plan_account_undo(
         account: timeline.id.to_string(),
         revision: account.revision,
         ends_sessions: given.must_end_sessions,
-        has_later_login_method: given.has_later_login_method(&timeline.fields),
+        has_later_login_method: given.has_login_method_added_after_job(&timeline.fields),
         ..Edit::default()
     };
     let has_held = blame.marks.contains_key(&Field::Other("legal_holds".into()));
@@ -148,7 +148,7 @@ pub(crate) fn plan_account_undo(
             .push(Change::skipped("legal_holds", Conflict::NotUndone));
     }
     if account.state() == AccountState::PendingDeletion
-        && !edit.planned().any(|one| one.field == Field::Deletion)
+        && !edit.planned_changes_mut().any(|one| one.field == Field::Deletion)
     {
         // The owner may undelete the account at any time, so its restrictions are still reverted.
         edit.skip_changes(&Conflict::Deleted, |one| {
@@ -182,7 +182,7 @@ pub(crate) fn event_touches(event: &Event, field: &Field) -> bool {
             item.place.collection == place.collection
                 && (item.place.key.is_empty() || item.place.key == place.key)
         }),
-        _ => event.value.fields.contains(&field.group()),
+        _ => event.value.fields.contains(&field.name_in_change_events()),
     }
 }
 
@@ -202,7 +202,7 @@ fn changed_fields(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
 
 /// Whether a log entry may have consumed (read and deleted) this item. Unrelated users share
 /// realm-owned items, so such an item counts only if the consuming request's event names it.
-fn may_consume_item(entry: &Entry, field: &Field) -> bool {
+fn may_have_consumed_item(entry: &Entry, field: &Field) -> bool {
     let naming = || entry.events.iter().filter(|event| event_touches(event, field));
     let is_shared = naming().any(|event| event.value.account.is_realm());
     entry
@@ -275,7 +275,7 @@ impl<'b> JobChangeTracker<'b> {
                 continue;
             }
             let mut from = fields.remove(&field).filter(|value| value.is_unexpired(self.now));
-            for FieldStep {
+            for FieldRevertStep {
                 before,
                 index,
                 tied_set,
@@ -284,16 +284,16 @@ impl<'b> JobChangeTracker<'b> {
                 if let Some(tied_set) = tied_set {
                     self.tied_sets[tied_set].fields.retain(|other| *other != field);
                 } else if has_ties {
-                    self.tied_sets.push(TiedChanges {
+                    self.tied_sets.push(ChangesRevertedTogether {
                         index,
-                        ..TiedChanges::default()
+                        ..ChangesRevertedTogether::default()
                     });
                 }
                 let from = std::mem::replace(&mut from, before.clone());
                 let change = match conflict.clone() {
                     // After a merge, the values and item keys may be another person's, so hide
                     // them.
-                    Some(Conflict::Merged) => Change::skipped(field.group(), Conflict::Merged),
+                    Some(Conflict::Merged) => Change::skipped(field.name_in_change_events(), Conflict::Merged),
                     conflict => Change {
                         outcome: conflict.map_or(Outcome::Planned, Outcome::Left),
                         ..Change::planned(field.clone(), from, before)
@@ -313,9 +313,10 @@ impl<'b> JobChangeTracker<'b> {
     }
 
     /// Records which changes of `own`, the job's events in `entry`, must be reverted together.
-    /// Returns the index of the new [`TiedChanges`], or `None` if each can be reverted on its own.
-    fn record_tied_changes(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
-        let (mut tied_set, mut tying, mut is_mixed) = (TiedChanges::default(), Vec::new(), false);
+    /// Returns the index of the new [`ChangesRevertedTogether`], or `None` if each can be reverted
+    /// on its own.
+    fn record_changes_reverted_together(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
+        let (mut tied_set, mut tying, mut is_mixed) = (ChangesRevertedTogether::default(), Vec::new(), false);
         for event in own {
             let Some((tie, conflict)) = self.ties.atomic_request_of(event) else {
                 continue;
@@ -379,7 +380,7 @@ impl<'b> JobChangeTracker<'b> {
         self.is_new |= own.iter().any(|event| event.value.kind == ChangeKind::Created);
         let tied_sets: Vec<usize> = split_independent_events(&own)
             .iter()
-            .filter_map(|own| self.record_tied_changes(entry, own, &others))
+            .filter_map(|own| self.record_changes_reverted_together(entry, own, &others))
             .collect();
         // An event without a request ID is an automatic expiry. It is a consequence of the job's
         // own change, so it is not a conflict.
@@ -424,10 +425,10 @@ impl<'b> JobChangeTracker<'b> {
                         .find(|at| self.tied_sets[*at].fields.contains(&change.field));
                     self.add_job_change(change, entry, tied_set);
                 }
-                (true, true) => self.force_conflict(change.field.clone(), Conflict::SameEntry),
+                (true, true) => self.mark_field_conflict(change.field.clone(), Conflict::SameEntry),
                 (false, _)
                     if has_expired
-                        && !may_consume_item(entry, &change.field)
+                        && !may_have_consumed_item(entry, &change.field)
                         && !any_event_touches(&asked, &change.field) => {}
                 // The job created this item, and someone else consumed it (as when a gift card is
                 // redeemed). The item is absent again, but it has had an effect, so this is a
@@ -435,9 +436,9 @@ impl<'b> JobChangeTracker<'b> {
                 (false, _)
                     if change.to.is_none()
                         && self.job_created_item(&change.field)
-                        && may_consume_item(entry, &change.field) =>
+                        && may_have_consumed_item(entry, &change.field) =>
                 {
-                    self.force_conflict(change.field.clone(), Conflict::Taken)
+                    self.mark_field_conflict(change.field.clone(), Conflict::Taken)
                 }
                 (false, _) => {
                     unwound +=
@@ -447,26 +448,26 @@ impl<'b> JobChangeTracker<'b> {
         }
         let is_unwinding = unwound > 0 && unwound == entry.changes.len();
         self.is_used |= (!others.is_empty() && !is_unwinding) || (entry.has_use && own.is_empty());
-        self.mark_event_only_conflicts(&own, &others);
+        self.mark_conflicts_seen_only_in_events(&own, &others);
         if entry.events.iter().any(is_merge) {
-            self.mark_conflicts(&Conflict::Merged, is_mergeable_field);
+            self.mark_conflicts(&Conflict::Merged, can_account_merge_move_field);
         }
     }
 
     /// Records conflicts for changes that the job's events report, but that comparing row versions
     /// does not reveal.
-    fn mark_event_only_conflicts(&mut self, own: &[&Event], others: &[&Event]) {
+    fn mark_conflicts_seen_only_in_events(&mut self, own: &[&Event], others: &[&Event]) {
         for event in own.iter().map(|event| &event.value) {
             // The job and someone else may have made opposite changes in one log entry. The stored
             // row then shows neither.
             for field in changed_fields(self.realm, event) {
                 if any_event_touches(others, &field) {
                     let name = field.to_string();
-                    self.mark_conflicts(&Conflict::SameEntry, |marked| marked.group() == name);
+                    self.mark_conflicts(&Conflict::SameEntry, |marked| marked.name_in_change_events() == name);
                     self.marks.retain(|marked, _| marked.to_string() != name);
-                    self.force_conflict(field, Conflict::SameEntry);
-                } else if matches!(&*field.group(), "consents" | "legal_holds") {
-                    self.force_conflict(field, Conflict::NotUndone);
+                    self.mark_field_conflict(field, Conflict::SameEntry);
+                } else if matches!(&*field.name_in_change_events(), "consents" | "legal_holds") {
+                    self.mark_field_conflict(field, Conflict::NotUndone);
                 }
             }
             let name = match event.kind {
@@ -475,7 +476,7 @@ impl<'b> JobChangeTracker<'b> {
                 ChangeKind::VerificationRequested => "verification_codes",
                 _ => continue,
             };
-            self.force_conflict(Field::Other(name.into()), Conflict::NotUndone);
+            self.mark_field_conflict(Field::Other(name.into()), Conflict::NotUndone);
         }
     }
 
@@ -495,7 +496,7 @@ impl<'b> JobChangeTracker<'b> {
         }
         let conflict = self
             .marks
-            .get(&Field::Other(change.field.group()))
+            .get(&Field::Other(change.field.name_in_change_events()))
             .and_then(|mark| mark.conflict.clone());
         let mark = self.marks.entry(change.field.clone());
         let mark = mark.or_insert_with(|| FieldHistory {
@@ -503,19 +504,19 @@ impl<'b> JobChangeTracker<'b> {
             conflict,
         });
         if tied_set.is_some() || mark.steps.last().is_none_or(|last| last.tied_set.is_some()) {
-            mark.steps.push(FieldStep {
+            mark.steps.push(FieldRevertStep {
                 before: from.cloned(),
                 index: entry.index,
                 tied_set,
             });
         }
         let is_back =
-            |last: &mut FieldStep| mark.conflict.is_none() && is_same_value(last.before.as_ref(), to);
+            |last: &mut FieldRevertStep| mark.conflict.is_none() && is_same_value(last.before.as_ref(), to);
         if mark.steps.pop_if(is_back).is_some() {
             if mark.steps.is_empty() {
                 self.marks.remove(&change.field);
             }
-        } else if may_consume_item(entry, &change.field) && matches!(change.field, Field::Item(..)) {
+        } else if may_have_consumed_item(entry, &change.field) && matches!(change.field, Field::Item(..)) {
             mark.conflict.get_or_insert(Conflict::Taken);
         }
     }
@@ -527,9 +528,9 @@ impl<'b> JobChangeTracker<'b> {
         let Some(mark) = self.marks.get_mut(&change.field) else {
             let taken_back = self.reverted_job_values.get(&change.field);
             if taken_back.is_some_and(|value| is_same_value(value.as_ref(), to)) && !is_same_value(from, to) {
-                let step = FieldStep {
+                let step = FieldRevertStep {
                     before: from.cloned(),
-                    ..FieldStep::default()
+                    ..FieldRevertStep::default()
                 };
                 let mark = FieldHistory {
                     steps: vec![step],
@@ -539,8 +540,8 @@ impl<'b> JobChangeTracker<'b> {
             }
             return false;
         };
-        let is_login = is_same_ignoring_logins(change.from.as_ref(), to);
-        let is_back = |step: &FieldStep| is_same_value(step.before.as_ref(), to);
+        let is_login = is_same_ignoring_login_updates(change.from.as_ref(), to);
+        let is_back = |step: &FieldRevertStep| is_same_value(step.before.as_ref(), to);
         let kept = match mark.conflict {
             None => mark.steps.iter().rposition(is_back),
             Some(Conflict::Changed) => mark.steps.first().is_some_and(is_back).then_some(0),
@@ -564,14 +565,14 @@ impl<'b> JobChangeTracker<'b> {
     fn add_merge(&mut self, event: &Event) {
         let is_emptied = event.value.fields.iter().any(|name| name == "merged_into");
         self.mark_conflicts(&Conflict::Merged, |field| {
-            is_mergeable_field(field) || (is_emptied && !matches!(field, Field::Other(_)))
+            can_account_merge_move_field(field) || (is_emptied && !matches!(field, Field::Other(_)))
         });
         let other = event.value.other_account.as_ref().map_or("", |id| id.as_str());
         let field = Field::Other(format!("merge.{other}"));
         // If an earlier merge with the same account is recorded, this event undoes it, and no
         // conflict remains.
         if self.marks.remove(&field).is_none() && self.job.matches(event) {
-            self.force_conflict(field, Conflict::NotUndone);
+            self.mark_field_conflict(field, Conflict::NotUndone);
         }
     }
 
@@ -583,10 +584,10 @@ impl<'b> JobChangeTracker<'b> {
         }
     }
 
-    fn force_conflict(&mut self, field: Field, conflict: Conflict) {
+    fn mark_field_conflict(&mut self, field: Field, conflict: Conflict) {
         let mark = self.marks.entry(field).or_default();
         if mark.steps.is_empty() {
-            mark.steps.push(FieldStep::default());
+            mark.steps.push(FieldRevertStep::default());
         }
         if mark.conflict != Some(Conflict::Merged) {
             mark.conflict = Some(conflict);
@@ -596,6 +597,6 @@ impl<'b> JobChangeTracker<'b> {
 
 /// Whether a merge can move a value of this field into the surviving account. What it moves depends
 /// on the value that the survivor already has.
-fn is_mergeable_field(field: &Field) -> bool {
+fn can_account_merge_move_field(field: &Field) -> bool {
     !matches!(field, Field::Text(_) | Field::Label(_) | Field::Other(_))
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::field::restriction_end;
+use crate::field::restriction_expiry_sort_key;
 use crate::{Field, Value};
 
 /// The changes of one account.
@@ -35,7 +35,7 @@ pub struct Change {
     /// The result of the change.
     pub outcome: Outcome,
     /// The number of the atomic group that this change is reverted with, if any. Before the groups
-    /// are built, it is the index of the change's [`TiedChanges`] instead.
+    /// are built, it is the index of the change's [`ChangesRevertedTogether`] instead.
     pub(crate) atomic_group: Option<u64>,
 }
 
@@ -137,7 +137,7 @@ impl Change {
     pub(crate) fn lifts_restriction(&self) -> bool {
         match (&self.from, &self.to) {
             (Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
-                restriction_end(to) < restriction_end(from)
+                restriction_expiry_sort_key(to) < restriction_expiry_sort_key(from)
             }
             (from, _) => matches!(from, Some(Value::Restriction(_))),
         }
@@ -167,7 +167,7 @@ impl Change {
 }
 
 impl Edit {
-    pub(crate) fn planned(&mut self) -> impl Iterator<Item = &mut Change> {
+    pub(crate) fn planned_changes_mut(&mut self) -> impl Iterator<Item = &mut Change> {
         self.changes
             .iter_mut()
             .filter(|change| change.outcome == Outcome::Planned)
@@ -182,7 +182,7 @@ impl Edit {
 
     /// Skips the planned changes that match `is_hit`, with `conflict` as the reason.
     pub(crate) fn skip_changes(&mut self, conflict: &Conflict, is_hit: impl Fn(&Change) -> bool) {
-        for change in self.planned().filter(|change| is_hit(change)) {
+        for change in self.planned_changes_mut().filter(|change| is_hit(change)) {
             change.outcome = Outcome::Left(conflict.clone());
         }
     }

@@ -56,7 +56,7 @@ pub enum Value {
 
 impl Field {
     /// The name under which change events report this field, such as `labels` for any label.
-    pub(crate) fn group(&self) -> String {
+    pub(crate) fn name_in_change_events(&self) -> String {
         match self {
             Field::Label(_) => "labels".into(),
             Field::Identifiers(_) => "identifiers".into(),
@@ -76,7 +76,7 @@ impl Field {
         let is_secret = rules.is_none_or(|rules| rules.is_secret() || rules.may_have_tokens());
         Field::Item(
             place.clone(),
-            is_secret.then(|| secret_alias(realm, place.key.as_bytes())),
+            is_secret.then(|| secret_fingerprint(realm, place.key.as_bytes())),
         )
     }
 
@@ -162,7 +162,7 @@ impl Value {
         match self {
             Value::Restriction(one) => {
                 let now = time::timestamp(now);
-                restriction_end(one) > (now.seconds, now.nanos)
+                restriction_expiry_sort_key(one) > (now.seconds, now.nanos)
             }
             Value::Item(item) => !item.has_expired(now),
             _ => true,
@@ -171,7 +171,7 @@ impl Value {
 }
 
 /// When a restriction ends, in a form that can be compared.
-pub(crate) fn restriction_end(restriction: &v1::Restriction) -> (i64, i32) {
+pub(crate) fn restriction_expiry_sort_key(restriction: &v1::Restriction) -> (i64, i32) {
     restriction
         .expire_time
         .map_or((i64::MAX, 0), |end| (end.seconds, end.nanos))
@@ -193,7 +193,7 @@ pub(crate) fn is_same_value(one: Option<&Value>, other: Option<&Value>) -> bool 
 
 /// Whether two values differ only in details that a login updates. That includes an email address's
 /// verification, which a login by emailed link renews.
-pub(crate) fn is_same_ignoring_logins(one: Option<&Value>, other: Option<&Value>) -> bool {
+pub(crate) fn is_same_ignoring_login_updates(one: Option<&Value>, other: Option<&Value>) -> bool {
     let without_proofs = |all: &[v1::Identifier]| {
         let mut all = all.to_vec();
         let proofs = all.iter_mut().filter_map(|one| one.verification.as_mut());
@@ -244,8 +244,8 @@ pub(crate) fn credential_fields(realm: &Realm, all: Vec<Credential>) -> BTreeMap
     for mut credential in all {
         let mut name = match &mut credential.value {
             CredentialValue::PasswordHash(_) => "password".to_owned(),
-            CredentialValue::Passkey(key) => format!("passkey{}", secret_alias(realm, &key.raw_id)),
-            CredentialValue::Totp(totp) => format!("totp{}", secret_alias(realm, &totp.secret.0)),
+            CredentialValue::Passkey(key) => format!("passkey{}", secret_fingerprint(realm, &key.raw_id)),
+            CredentialValue::Totp(totp) => format!("totp{}", secret_fingerprint(realm, &totp.secret.0)),
             CredentialValue::RecoveryCodes(codes) => {
                 codes.retain(|code| code.use_time.is_none());
                 "recovery_codes".to_owned()
@@ -261,7 +261,7 @@ pub(crate) fn credential_fields(realm: &Realm, all: Vec<Credential>) -> BTreeMap
 }
 
 /// A keyed hash that identifies a secret without revealing it.
-fn secret_alias(realm: &Realm, secret: &[u8]) -> String {
+fn secret_fingerprint(realm: &Realm, secret: &[u8]) -> String {
     let key = blake3::derive_key("holdfast 2026 alias of a secret v1", &realm.slot_key);
     format!("#{}", &blake3::keyed_hash(&key, secret).to_hex()[..16])
 }

@@ -5,23 +5,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use holdfast_backup::head;
+use holdfast_backup::row_key_prefix;
 use holdfast_machine::envelope;
 use holdfast_storage::schema::account;
 use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS_COLLECTION};
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::survey::{JobScan, WantedRows, decode_new_event};
+use crate::survey::{JobScan, BackupRowsToRead, decode_new_event};
 
 /// The memory overhead of one row version.
-const VERSION_OVERHEAD_BYTES: usize = 256;
+const ROW_VERSION_OVERHEAD_BYTES: usize = 256;
 /// The length of an account key's prefix, before the account ID.
-const KEY_PREFIX_BYTES: usize = 8;
+const ACCOUNT_KEY_PREFIX_BYTES: usize = 8;
 /// The prefix of the in-memory keys of accounts that are reverted together. The group's number and
 /// the account's key follow it. No account key starts with these bytes, so groups sort last.
-const GROUP_PREFIX: [u8; 4] = [u8::MAX; 4];
-const GROUP_KEY_BYTES: usize = GROUP_PREFIX.len() + size_of::<u64>();
+const ACCOUNT_GROUP_KEY_PREFIX: [u8; 4] = [u8::MAX; 4];
+const ACCOUNT_GROUP_KEY_BYTES: usize = ACCOUNT_GROUP_KEY_PREFIX.len() + size_of::<u64>();
 /// The pseudo log index of the row versions from before the job.
 pub(crate) const PRE_JOB_LOG_INDEX: u64 = 0;
 
@@ -91,10 +91,10 @@ impl RowHistories {
             Ok(())
         });
         replay.await?;
-        let slot = |key: &Vec<u8>| head(Family::Account, key).1;
-        let last = histories.next_scan_start.as_ref().map_or(GROUP_PREFIX, slot);
+        let slot = |key: &Vec<u8>| row_key_prefix(Family::Account, key).1;
+        let last = histories.next_scan_start.as_ref().map_or(ACCOUNT_GROUP_KEY_PREFIX, slot);
         let mut slots: BTreeSet<_> = wanted.slots.range(slot(&histories.from)..=last).collect();
-        slots.extend(wanted.grouped_slots.iter().filter(|_| last == GROUP_PREFIX));
+        slots.extend(wanted.grouped_slots.iter().filter(|_| last == ACCOUNT_GROUP_KEY_PREFIX));
         let families = [
             Some(Family::Account),
             wanted.credentials.then_some(Family::Credential),
@@ -124,8 +124,8 @@ impl RowHistories {
             let ((_, index, part), value) = entry.remove_entry();
             history.push((index, part, value));
         }
-        let start = if owner.starts_with(&GROUP_PREFIX) {
-            GROUP_KEY_BYTES
+        let start = if owner.starts_with(&ACCOUNT_GROUP_KEY_PREFIX) {
+            ACCOUNT_GROUP_KEY_BYTES
         } else {
             0
         };
@@ -133,7 +133,7 @@ impl RowHistories {
     }
 
     /// Removes the next account and all accounts that are reverted with it. Empty if none is left.
-    pub(crate) fn pop_tied_accounts(&mut self) -> Vec<(Vec<u8>, RowHistory)> {
+    pub(crate) fn pop_accounts_reverted_together(&mut self) -> Vec<(Vec<u8>, RowHistory)> {
         let next = |histories: &Self| Some(eviction_key(&histories.versions.first_key_value()?.0.0).to_vec());
         let (first, mut all) = (next(self), Vec::new());
         while first.is_some() && next(self) == first {
@@ -144,12 +144,12 @@ impl RowHistories {
 
     /// The in-memory key for the rows of the account with the key `owner`. `None`: this scan does
     /// not cover the account.
-    fn history_key(&self, wanted: &WantedRows, owner: &[u8]) -> Option<Vec<u8>> {
-        if !wanted.has(owner) {
+    fn history_key(&self, wanted: &BackupRowsToRead, owner: &[u8]) -> Option<Vec<u8>> {
+        if !wanted.has_account(owner) {
             return None;
         }
-        let name = match wanted.group(owner) {
-            Some(group) => [&GROUP_PREFIX[..], &group.to_be_bytes(), owner].concat(),
+        let name = match wanted.account_group_number(owner) {
+            Some(group) => [&ACCOUNT_GROUP_KEY_PREFIX[..], &group.to_be_bytes(), owner].concat(),
             None => owner.to_vec(),
         };
         let is_covered = *eviction_key(&name) >= *self.from
@@ -164,7 +164,7 @@ impl RowHistories {
     /// row is not needed.
     fn classify_row(
         &self,
-        wanted: &WantedRows,
+        wanted: &BackupRowsToRead,
         family: Family,
         key: &[u8],
     ) -> Option<(Vec<u8>, AccountRowKind)> {
@@ -173,7 +173,7 @@ impl RowHistories {
         }
         let (owner, suffix) = split_account_key(key)?;
         let name = self.history_key(wanted, owner)?;
-        let is_realm = owner[KEY_PREFIX_BYTES..] == *b"-";
+        let is_realm = owner[ACCOUNT_KEY_PREFIX_BYTES..] == *b"-";
         let part = match (family, parse_item_suffix(suffix)) {
             (Family::Account, _) => AccountRowKind::Account,
             (Family::Credential, _) => {
@@ -201,7 +201,7 @@ impl RowHistories {
     }
 
     fn add_version(&mut self, mut name: (Vec<u8>, u64, AccountRowKind), value: Option<&[u8]>) {
-        let size = |value: &Option<Bytes>| VERSION_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
+        let size = |value: &Option<Bytes>| ROW_VERSION_OVERHEAD_BYTES + value.as_ref().map_or(0, Bytes::len);
         let value = match (&mut name.2, value) {
             (AccountRowKind::Take(_) | AccountRowKind::Use, None) => return,
             (AccountRowKind::Take(_), _) if name.1 == PRE_JOB_LOG_INDEX => return,
@@ -241,8 +241,8 @@ impl RowHistories {
 /// The prefix of the in-memory key `name` that is shared by all rows that are evicted together. It
 /// identifies a set of accounts that are reverted together, or else a single account.
 fn eviction_key(name: &[u8]) -> &[u8] {
-    if name.starts_with(&GROUP_PREFIX) {
-        &name[..GROUP_KEY_BYTES]
+    if name.starts_with(&ACCOUNT_GROUP_KEY_PREFIX) {
+        &name[..ACCOUNT_GROUP_KEY_BYTES]
     } else {
         name
     }
@@ -250,8 +250,8 @@ fn eviction_key(name: &[u8]) -> &[u8] {
 
 /// The key of a row's account, and the rest of the row's key.
 pub(crate) fn split_account_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let id = key.get(KEY_PREFIX_BYTES..)?.split(|byte| *byte == b'/').next()?;
-    Some(key.split_at(KEY_PREFIX_BYTES + id.len()))
+    let id = key.get(ACCOUNT_KEY_PREFIX_BYTES..)?.split(|byte| *byte == b'/').next()?;
+    Some(key.split_at(ACCOUNT_KEY_PREFIX_BYTES + id.len()))
 }
 
 /// Parses an item's collection and key from the suffix that [`split_account_key`] returns.

@@ -108,9 +108,9 @@ impl ArchivedHistory {
                 .filter(|event| event.value.kind == ChangeKind::MergeUndone)
             {
                 if let Some(other) = &event.value.other_account
-                    && is_person_purged(cluster, other.as_str()).await?
+                    && is_account_or_survivor_purged(cluster, other.as_str()).await?
                 {
-                    past.hide_values_since_merge(&cluster.name(other.as_str()));
+                    past.hide_values_since_merge(&cluster.account_resource_name(other.as_str()));
                 }
             }
         }
@@ -120,7 +120,7 @@ impl ArchivedHistory {
         {
             return Err(Error::diverged_history_error());
         }
-        if is_person_purged(cluster, id).await? {
+        if is_account_or_survivor_purged(cluster, id).await? {
             return Err(erased());
         }
         Ok(past)
@@ -159,7 +159,7 @@ fn prepare_for_display(entry: &mut Entry) {
 }
 
 /// Whether an account, or the survivor that it was merged into, has been purged.
-async fn is_person_purged(cluster: &Cluster, id: &str) -> Result<bool, Error> {
+async fn is_account_or_survivor_purged(cluster: &Cluster, id: &str) -> Result<bool, Error> {
     let (mut id, mut seen) = (id.to_owned(), BTreeSet::new());
     while seen.insert(id.clone())
         && let Some(account) = cluster.account(&id).await?

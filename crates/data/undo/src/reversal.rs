@@ -19,7 +19,7 @@ pub(crate) struct AccountChanges<'p> {
     pub(crate) changes: Vec<&'p Change>,
 }
 
-pub(crate) struct Reversal {
+pub(crate) struct RevertTransaction {
     request: v1::TransactRequest,
     /// The accounts in the request, in the order of its parts.
     accounts: Vec<String>,
@@ -28,7 +28,7 @@ pub(crate) struct Reversal {
     has_secret: bool,
 }
 
-impl Reversal {
+impl RevertTransaction {
     /// Builds the request. The error says why no single request can make these changes.
     pub(crate) fn new(
         cluster: &Cluster,
@@ -47,7 +47,7 @@ impl Reversal {
         {
             return Err("together, the changes exceed the limits of a transaction");
         }
-        let mut reversal = Reversal {
+        let mut reversal = RevertTransaction {
             request: v1::TransactRequest::default(),
             accounts: Vec::new(),
             source_accounts: Vec::new(),
@@ -85,7 +85,7 @@ impl Reversal {
             .iter()
             .filter(|party| party.edit.account != taker.edit.account)
         {
-            let name = cluster.name(&giver.edit.account);
+            let name = cluster.account_resource_name(&giver.edit.account);
             moved.extend(
                 giver
                     .identifiers_moved_to(taker)?
@@ -213,7 +213,7 @@ impl<'p> AccountChanges<'p> {
             .filter(|change| is_profile_update(change));
         let update = build_update_request(self.edit.labels.clone(), updated);
         let mut part = v1::TransactionPart {
-            name: cluster.name(&self.edit.account),
+            name: cluster.account_resource_name(&self.edit.account),
             account: update.account,
             update_mask: update.update_mask,
             set_attributes: update.set_attributes,

@@ -47,9 +47,9 @@ impl AddedLoginMethods {
             .any(|event| event.value.kind != ChangeKind::Created && !event.value.identifier_kinds.is_empty());
         for Change { from, to, .. } in &entry.changes {
             self.must_end_sessions |=
-                lost_identifiers(from, to).any(|old| find_identifier(&self.identifiers, old).is_some());
+                removed_or_unverified_identifiers(from, to).any(|old| find_identifier(&self.identifiers, old).is_some());
             self.identifiers
-                .extend(lost_identifiers(to, from).filter(|_| gives).cloned());
+                .extend(removed_or_unverified_identifiers(to, from).filter(|_| gives).cloned());
         }
         self.must_end_sessions &= !entry.ends_sessions;
         self.track_login_methods(job, entry);
@@ -83,7 +83,7 @@ impl AddedLoginMethods {
 
     /// Whether the account still has an identifier or a credential that someone added after the job
     /// had added one. `fields` holds the account's current values.
-    pub(crate) fn has_later_login_method(&self, fields: &BTreeMap<Field, Value>) -> bool {
+    pub(crate) fn has_login_method_added_after_job(&self, fields: &BTreeMap<Field, Value>) -> bool {
         self.has_unread_credential
             || self.originals.iter().any(|(field, original)| {
                 self.added_by_others.contains(field)
@@ -98,7 +98,7 @@ fn is_verified(identifier: &v1::Identifier) -> bool {
 }
 
 /// The identifiers in `from` that are missing from `to`, or have lost their verification there.
-fn lost_identifiers<'v>(
+fn removed_or_unverified_identifiers<'v>(
     from: &'v Option<Value>,
     to: &'v Option<Value>,
 ) -> impl Iterator<Item = &'v v1::Identifier> {
@@ -113,14 +113,14 @@ fn removes_login_method(change: &Change) -> bool {
     match (&change.from, &change.to) {
         (Some(Value::Credential(from)), Some(Value::Credential(to))) => from.value != to.value,
         (Some(Value::Credential(_)), _) => true,
-        (from, to) => lost_identifiers(from, to).next().is_some(),
+        (from, to) => removed_or_unverified_identifiers(from, to).next().is_some(),
     }
 }
 
 fn adds_login_method(from: &Option<Value>, to: &Option<Value>) -> bool {
     match to {
         Some(Value::Credential(_)) => !is_same_value(from.as_ref(), to.as_ref()),
-        _ => lost_identifiers(to, from).next().is_some(),
+        _ => removed_or_unverified_identifiers(to, from).next().is_some(),
     }
 }
 
@@ -151,7 +151,7 @@ pub(crate) async fn end_sessions(writer: &Writer, edit: &mut Edit) -> Result<(),
     }
     let cluster = &writer.cluster;
     let request = v1::EndSessionsRequest {
-        name: cluster.name(&edit.account),
+        name: cluster.account_resource_name(&edit.account),
         context: writer.context.clone(),
         ..Default::default()
     };

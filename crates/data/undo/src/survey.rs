@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned};
-use holdfast_backup::{Rows, head};
+use holdfast_backup::{Rows, row_key_prefix};
 use holdfast_keys::Keyring;
 use holdfast_machine::{SequencedRow, envelope, layout};
 use holdfast_storage::schema::{account, change, keys, realm};
@@ -81,11 +81,11 @@ pub(crate) fn decode_new_event(
 }
 
 /// The hash of an account's key, and the key's four-byte prefix (placement and hash slot).
-pub(crate) type AccountRef = (u64, [u8; 4]);
+pub(crate) type HashedAccountKey = (u64, [u8; 4]);
 
 /// The rows that must be read from the backups.
 #[derive(Default)]
-pub(crate) struct WantedRows {
+pub(crate) struct BackupRowsToRead {
     /// Hashes of the account keys, to save memory. A collision only causes a needless read.
     accounts: HashSet<u64>,
     hasher: RandomState,
@@ -108,30 +108,30 @@ pub(crate) struct WantedRows {
     pub(crate) first: Option<u64>,
 }
 
-impl WantedRows {
-    pub(crate) fn count(&self) -> u64 {
+impl BackupRowsToRead {
+    pub(crate) fn account_count(&self) -> u64 {
         self.accounts.len() as u64
     }
 
-    pub(crate) fn has(&self, account_key: &[u8]) -> bool {
+    pub(crate) fn has_account(&self, account_key: &[u8]) -> bool {
         self.accounts.contains(&self.hasher.hash_one(account_key))
     }
 
-    pub(crate) fn account_ref(&self, account_key: &[u8]) -> AccountRef {
+    pub(crate) fn hashed_account_key(&self, account_key: &[u8]) -> HashedAccountKey {
         (
             self.hasher.hash_one(account_key),
-            head(Family::Account, account_key).1,
+            row_key_prefix(Family::Account, account_key).1,
         )
     }
 
     pub(crate) fn add(&mut self, realm: &Realm, id: &AccountId) {
-        let (hash, slot) = self.account_ref(&account::key(realm, id));
+        let (hash, slot) = self.hashed_account_key(&account::key(realm, id));
         self.accounts.insert(hash);
         self.slots.insert(slot);
     }
 
     /// Records that the changes of two accounts must be reverted together.
-    pub(crate) fn join(&mut self, one: AccountRef, other: AccountRef) {
+    pub(crate) fn revert_together(&mut self, one: HashedAccountKey, other: HashedAccountKey) {
         if one != other {
             self.groups.join(one.0, other.0);
             self.grouped_slots.extend([one.1, other.1]);
@@ -140,7 +140,7 @@ impl WantedRows {
 
     /// The number of the set of accounts that are reverted together with this one. `None` if the
     /// account is reverted alone.
-    pub(crate) fn group(&self, account_key: &[u8]) -> Option<u64> {
+    pub(crate) fn account_group_number(&self, account_key: &[u8]) -> Option<u64> {
         let hash = self.hasher.hash_one(account_key);
         (!self.groups.is_singleton(hash)).then(|| self.groups.root(hash))
     }
@@ -195,7 +195,7 @@ pub(crate) struct JobScan {
     pub(crate) collections_without_feed: BTreeSet<String>,
     /// The current realm, except that every collection that was ever secret is marked as secret.
     pub(crate) realm: Arc<Versioned<Realm>>,
-    pub(crate) wanted: WantedRows,
+    pub(crate) wanted: BackupRowsToRead,
     pub(crate) ties: RevertDependencies,
     pub(crate) ring: Arc<Keyring>,
 }
@@ -208,7 +208,7 @@ impl JobScan {
         job: &Job,
         include_encrypted: bool,
     ) -> Result<Self, Error> {
-        let (mut wanted, mut wrapped, mut found) = (WantedRows::default(), BTreeMap::new(), None);
+        let (mut wanted, mut wrapped, mut found) = (BackupRowsToRead::default(), BTreeMap::new(), None);
         let mut note_keys = |meta: &Rows| {
             let stored = keys::read(meta)?.value.keys;
             wrapped.extend(stored.iter().map(|key| (key.key_id(), key.to_wrapped())));

@@ -15,15 +15,15 @@ use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
 use crate::archive::Archive;
 use crate::blame::{event_touches, is_job_event};
 use crate::histories::{RowHistories, parse_item_suffix, split_account_key};
-use crate::survey::{Event, JobScan, WantedRows};
+use crate::survey::{Event, JobScan, BackupRowsToRead};
 use crate::timeline::Timeline;
 use crate::write::identifiers_only_in;
 use crate::{Change, Conflict, Error, Field, Job};
 
-/// Why changes must be reverted together: one request made them, or they moved an identifier or a
-/// unique item key between accounts.
+/// A *tie*: why changes must be reverted together. One request made them, or they moved an
+/// identifier or a unique item key between accounts.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(crate) enum Tie {
+pub(crate) enum RevertTogetherReason {
     Request(Stamp),
     Handover(usize),
 }
@@ -64,7 +64,7 @@ impl RevertDependencies {
         (realm, job): (&Realm, &Job),
         events: &[Event],
         rows: &[SequencedRow],
-        wanted: &mut WantedRows,
+        wanted: &mut BackupRowsToRead,
     ) -> Result<(), Error> {
         let silent = EventlessItemChanges::collect(realm, events, rows)?;
         for request in events.chunk_by(|one, next| one.stamp == next.stamp) {
@@ -120,18 +120,18 @@ impl RevertDependencies {
                     .map(|one| account::key(realm, &one.value.account))
                     .collect();
                 for pair in keys.windows(2) {
-                    wanted.join(wanted.account_ref(&pair[0]), wanted.account_ref(&pair[1]));
+                    wanted.revert_together(wanted.hashed_account_key(&pair[0]), wanted.hashed_account_key(&pair[1]));
                 }
             }
         }
         Ok(())
     }
 
-    /// If the changes of this event's request must be reverted together, returns the [`Tie`], and
-    /// the conflict that prevents the revert, if any.
-    pub(crate) fn atomic_request_of(&self, event: &Event) -> Option<(Tie, Option<&Conflict>)> {
+    /// If the changes of this event's request must be reverted together, returns the
+    /// [`RevertTogetherReason`], and the conflict that prevents the revert, if any.
+    pub(crate) fn atomic_request_of(&self, event: &Event) -> Option<(RevertTogetherReason, Option<&Conflict>)> {
         let conflict = self.requests.get(&event.stamp)?;
-        Some((Tie::Request(event.stamp), conflict.as_deref()))
+        Some((RevertTogetherReason::Request(event.stamp), conflict.as_deref()))
     }
 
     /// Why an account must not be deleted: it may hold one side of a transfer that is not reverted.
@@ -139,18 +139,18 @@ impl RevertDependencies {
         self.undeletable_accounts.get(account).cloned()
     }
 
-    /// One [`Tie`] for each move of an identifier or a unique item key between two accounts that
-    /// this change is part of.
+    /// One [`RevertTogetherReason`] for each move of an identifier or a unique item key between two
+    /// accounts that this change is part of.
     pub(crate) fn ownership_transfer_ties(
         &self,
         realm: &Realm,
         index: u64,
         change: &Change,
         now: Millis,
-    ) -> Vec<Tie> {
+    ) -> Vec<RevertTogetherReason> {
         let turns = self.ownership_changes(realm, index, change, now);
         let known = turns.iter().filter_map(|turn| self.handovers.get(turn));
-        known.copied().map(Tie::Handover).collect()
+        known.copied().map(RevertTogetherReason::Handover).collect()
     }
 
     fn ownership_changes(
@@ -203,12 +203,12 @@ pub(crate) async fn find_ownership_transfers(
             .collections_with_deletions
             .iter()
             .any(|name| has_unique_keys(realm, name));
-    let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.count() > 1).then(Vec::new));
+    let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.account_count() > 1).then(Vec::new));
     while let Some(first) = from {
         let mut histories = RowHistories::read(archive, survey, first, memory_bytes).await?;
         while let Some(history) = histories.pop() {
             let (member, mut timeline) = (
-                survey.wanted.account_ref(&history.0),
+                survey.wanted.hashed_account_key(&history.0),
                 Timeline::new(survey, history)?,
             );
             while let Some(entry) = timeline.next_entry()? {
@@ -234,7 +234,7 @@ pub(crate) async fn find_ownership_transfers(
         let ((loss, loser), (gain, gainer)) = (pair[0], pair[1]);
         if loss.claim == gain.claim && !loss.is_gain && gain.is_gain && loser != gainer {
             survey.ties.handovers.extend([(loss, number), (gain, number)]);
-            survey.wanted.join(loser, gainer);
+            survey.wanted.revert_together(loser, gainer);
         }
     }
     Ok(())

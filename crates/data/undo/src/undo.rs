@@ -15,12 +15,12 @@ use tonic::Code;
 use crate::archive::Archive;
 use crate::atomic_groups::{self, AtomicGroups};
 use crate::blame::{self, Plan};
-use crate::field::restriction_end;
+use crate::field::restriction_expiry_sort_key;
 use crate::histories::RowHistories;
 use crate::survey::JobScan;
 use crate::ties::find_ownership_transfers;
 use crate::timeline::Timeline;
-use crate::unwind::unwind;
+use crate::unwind::revert_atomic_groups;
 use crate::write::{WRITE_ATTEMPTS_MAX, find_identifier, identifier_reference, identifiers_only_in};
 use crate::{Backups, Change, Cluster, Conflict, Edit, Error, Field, Job, Outcome, Value, Writer, sessions};
 
@@ -67,7 +67,7 @@ impl Undo {
         if job.until.is_some_and(|until| until <= job.since) {
             return Err(Error::Invalid("the job must end after it begins".into()));
         }
-        Box::pin(require_operator(&writer.cluster)).await?;
+        Box::pin(require_operator_role(&writer.cluster)).await?;
         for id in std::mem::take(&mut job.accounts) {
             // A mistyped ID must fail. Otherwise it would look like an account that needs no
             // repair.
@@ -83,7 +83,7 @@ impl Undo {
         let mut archive = Archive::open(&writer.cluster, backups, Some(job.since.minus(1))).await?;
         job.corrections = archive.clock_corrections().await?;
         let mut survey = JobScan::scan_log(&archive, &job, true).await?;
-        if survey.wanted.count() == 0 {
+        if survey.wanted.account_count() == 0 {
             let mut why = format!("no change in {} matches", writer.cluster.realm);
             if !survey.collections_without_feed.is_empty() {
                 why += "; changes in collections without a feed are not found: ";
@@ -111,7 +111,7 @@ impl Undo {
 
     /// The number of accounts that the job has changed.
     pub fn accounts(&self) -> u64 {
-        self.survey.wanted.count()
+        self.survey.wanted.account_count()
     }
 
     /// The collections in which the job's changes cannot be found, because they were not in the
@@ -133,7 +133,7 @@ impl Undo {
     pub async fn next_round(&mut self) -> Result<Option<Vec<Edit>>, Error> {
         let mut plans = Vec::new();
         while plans.len() < self.writer.batch_size() {
-            let unit = self.histories.pop_tied_accounts();
+            let unit = self.histories.pop_accounts_reverted_together();
             if !unit.is_empty() {
                 for history in unit {
                     let timeline = Timeline::new(&self.survey, history)?;
@@ -161,7 +161,7 @@ impl Undo {
         let atomic_groups = atomic_groups::build_atomic_groups(&mut plans);
         let changing = plans.iter_mut().filter(|plan| !plan.edit.changes.is_empty());
         self.apply_plans(changing.collect(), &atomic_groups).await?;
-        Box::pin(unwind(
+        Box::pin(revert_atomic_groups(
             &mut self.writer,
             &self.survey.realm.value,
             &mut plans,
@@ -220,7 +220,7 @@ impl Undo {
             };
             let lost: Vec<_> = plan
                 .edit
-                .planned()
+                .planned_changes_mut()
                 .filter_map(|change| kind(&change.to))
                 .collect();
             plan.edit.skip_changes(&Conflict::RestoresSecret, |change| {
@@ -231,8 +231,8 @@ impl Undo {
         for attempt in 1..=WRITE_ATTEMPTS_MAX {
             Box::pin(refresh_plan(cluster, plan)).await?;
             Box::pin(skip_taken_identifiers(cluster, &mut plan.edit, atomic_groups)).await?;
-            skip_deletion_if_unreverted(&mut plan.edit);
-            skip_reverts_of_replacements(&mut plan.edit);
+            skip_deletion_if_group_not_reverted(&mut plan.edit);
+            skip_reverts_that_remove_protection(&mut plan.edit);
             if self.writer.write(&mut plan.edit).await? {
                 break;
             }
@@ -245,7 +245,7 @@ impl Undo {
 
 /// Requires the operator role. With a lesser role, an undo might stop halfway, and would not see
 /// all items of an account.
-async fn require_operator(cluster: &Cluster) -> Result<(), Error> {
+async fn require_operator_role(cluster: &Cluster) -> Result<(), Error> {
     let request = v1::GetCallerRequest::default();
     let caller = cluster.client.get_caller(request, &cluster.call).await?;
     let in_realm = caller
@@ -268,13 +268,13 @@ fn is_undeletion(change: &Change) -> bool {
 
 /// Whether the job may have removed or shortened a restriction or a pending deletion, and a
 /// conflict prevents the undo from restoring it.
-fn is_unrestorable_ban(change: &Change) -> bool {
+fn is_unrevertable_ban_removal(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
         // With these conflicts, the field's value before the job is unknown, so the job may have
         // removed a restriction.
-        (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.group() == "restrictions",
+        (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.name_in_change_events() == "restrictions",
         (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
-            restriction_end(from) < restriction_end(to)
+            restriction_expiry_sort_key(from) < restriction_expiry_sort_key(to)
         }
         (Outcome::Left(_), None, Some(Value::Restriction(_) | Value::Pending)) => true,
         _ => false,
@@ -283,7 +283,7 @@ fn is_unrestorable_ban(change: &Change) -> bool {
 
 /// Skips a planned undeletion, and the changes that depend on it.
 fn skip_undeletion(edit: &mut Edit, why: &Conflict) {
-    if edit.planned().any(|change| is_undeletion(change)) {
+    if edit.planned_changes_mut().any(|change| is_undeletion(change)) {
         edit.skip_changes(why, is_undeletion);
         edit.skip_changes(&Conflict::Deleted, |change| !change.adds_restriction());
     }
@@ -291,7 +291,7 @@ fn skip_undeletion(edit: &mut Edit, why: &Conflict) {
 
 /// Skips the deletion of an account if one of its atomic groups is not reverted. Otherwise the
 /// purge would remove one half of a change that spans several accounts.
-fn skip_deletion_if_unreverted(edit: &mut Edit) {
+fn skip_deletion_if_group_not_reverted(edit: &mut Edit) {
     let stays = |change: &Change| change.atomic_group.is_some() && matches!(change.outcome, Outcome::Left(_));
     if edit.changes.iter().any(stays) {
         let conflict = Conflict::Tied(edit.account.clone());
@@ -306,7 +306,7 @@ fn fixes_unsafe_credentials(change: &Change) -> bool {
         (None, Some(Value::Credential(lost))) => !matches!(lost.value, CredentialValue::PasswordHash(_)),
         // For a change with a merge conflict, only the field's category is known, not the
         // credential.
-        _ => change.field.group() == "credentials",
+        _ => change.field.name_in_change_events() == "credentials",
     }
 }
 
@@ -321,7 +321,7 @@ fn skip_unsafe_undeletion(edit: &mut Edit) {
         |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
     // The job may have changed the credentials of an account that it then merged into this one.
     let has_merge = edit.changes.iter().any(is_merge);
-    if (has_merge || edit.changes.iter().any(fixes_unsafe_credentials)) && !edit.planned().any(lasts) {
+    if (has_merge || edit.changes.iter().any(fixes_unsafe_credentials)) && !edit.planned_changes_mut().any(lasts) {
         skip_undeletion(edit, &Conflict::Unprotected);
     }
 }
@@ -329,8 +329,8 @@ fn skip_unsafe_undeletion(edit: &mut Edit) {
 /// Keeps the deletion, restrictions or credentials that the job set, if they may have replaced a
 /// ban or a credential that a conflict prevents the undo from restoring. Otherwise the account
 /// would be left unprotected.
-fn skip_reverts_of_replacements(edit: &mut Edit) {
-    let (lacks_ban, mut lost) = (edit.changes.iter().any(is_unrestorable_ban), Vec::new());
+fn skip_reverts_that_remove_protection(edit: &mut Edit) {
+    let (lacks_ban, mut lost) = (edit.changes.iter().any(is_unrevertable_ban_removal), Vec::new());
     for change in &edit.changes {
         if let (Outcome::Left(_), None, Some(Value::Credential(to))) =
             (&change.outcome, &change.from, &change.to)
@@ -362,8 +362,8 @@ fn skip_reverts_of_replacements(edit: &mut Edit) {
 }
 
 /// Whether the account has a login or an item write after `after`. Neither changes its etag.
-async fn is_used_after(cluster: &Cluster, account: &str, after: Millis) -> Result<bool, Error> {
-    let (Cluster { client, call, .. }, name) = (cluster, cluster.name(account));
+async fn has_login_or_item_write_after(cluster: &Cluster, account: &str, after: Millis) -> Result<bool, Error> {
+    let (Cluster { client, call, .. }, name) = (cluster, cluster.account_resource_name(account));
     let after = time::timestamp(after);
     let mut request = v1::ListItemsRequest {
         parent: format!("{name}/collections/-"),
@@ -406,20 +406,20 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
     let known = edit.revision;
     if account.revision > known {
         edit.skip_changes(&Conflict::Used, |_| plan.is_new);
-        skip_changed_fields(cluster, edit, false, |change| change.revision <= known).await?;
+        skip_recently_changed_fields(cluster, edit, false, |change| change.revision <= known).await?;
     }
     // An absent item has no etag, so nothing shows whether it was written and consumed again after
     // the plan was made. Check the account's history for later item changes instead.
     if let Some(last) = &plan.last_item_event {
         let time = Some(time::timestamp(last.stamp.millis()));
         let request = last.value.request_id.map(|id| id.to_string()).unwrap_or_default();
-        skip_changed_fields(cluster, edit, true, |change| {
+        skip_recently_changed_fields(cluster, edit, true, |change| {
             change.change_time == time && change.request_id == request
         })
         .await?;
     }
-    let deletes = plan.is_new && edit.planned().count() > 0;
-    if deletes && Box::pin(is_used_after(cluster, &edit.account, plan.last_event)).await? {
+    let deletes = plan.is_new && edit.planned_changes_mut().count() > 0;
+    if deletes && Box::pin(has_login_or_item_write_after(cluster, &edit.account, plan.last_event)).await? {
         edit.skip_changes(&Conflict::Used, |_| true);
     }
     if account.restrictions.iter().all(|one| one.expire_time.is_some()) {
@@ -431,14 +431,14 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
 
 /// Skips the fields that have changed recently. Reads the account's history from the newest change
 /// back to the first for which `is_known` returns true.
-async fn skip_changed_fields(
+async fn skip_recently_changed_fields(
     cluster: &Cluster,
     edit: &mut Edit,
     of_items: bool,
     is_known: impl Fn(&v1::AccountChange) -> bool,
 ) -> Result<(), Error> {
     let mut request = v1::ListAccountChangesRequest {
-        name: cluster.name(&edit.account),
+        name: cluster.account_resource_name(&edit.account),
         of_items,
         ..Default::default()
     };
@@ -458,7 +458,7 @@ async fn skip_changed_fields(
                 Field::Item(place, _) => other.items.iter().any(|item| {
                     item.collection == place.collection && (item.key.is_empty() || item.key == place.key)
                 }),
-                field => other.fields.contains(&field.group()),
+                field => other.fields.contains(&field.name_in_change_events()),
             });
         }
         if page.next_page_token.is_empty() {
@@ -479,7 +479,7 @@ async fn skip_taken_identifiers(
     atomic_groups: &AtomicGroups,
 ) -> Result<(), Error> {
     let own = edit.account.clone();
-    for change in edit.planned() {
+    for change in edit.planned_changes_mut() {
         let moved = change
             .atomic_group
             .map_or(&[][..], |number| &atomic_groups[&number].freed_identifiers);

@@ -8,7 +8,7 @@ use holdfast_types::Realm;
 
 use crate::atomic_groups::AtomicGroups;
 use crate::blame::Plan;
-use crate::reversal::{AccountChanges, Reversal};
+use crate::reversal::{AccountChanges, RevertTransaction};
 use crate::{Conflict, Error, Outcome, Value, Writer};
 
 /// The indexes of an atomic group's changes, keyed by the index of their plan.
@@ -26,7 +26,7 @@ struct RevertScheduler<'u> {
 
 /// Reverts the atomic groups and records each change's outcome. In a dry run, revertible changes
 /// stay planned.
-pub(crate) async fn unwind(
+pub(crate) async fn revert_atomic_groups(
     writer: &mut Writer,
     realm: &Realm,
     plans: &mut [Plan],
@@ -88,14 +88,14 @@ impl<'u> RevertScheduler<'u> {
 
     /// The next batch of requests, and how many accounts they change. No two requests share an
     /// account, because the second would need the etag that results from the first.
-    fn next_request_batch(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, Reversal)>, usize) {
+    fn next_request_batch(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, RevertTransaction)>, usize) {
         let (mut round, mut busy) = (Vec::new(), BTreeSet::new());
         while let Some((_, number)) = self.ready.peek().copied()
             && busy.len() < writer.batch_size()
             && self.atomic_groups[&number].plans.is_disjoint(&busy)
         {
             self.ready.pop();
-            match self.build_reversal(number, writer, realm) {
+            match self.build_revert_transaction(number, writer, realm) {
                 Ok(reversal) => {
                     busy.extend(&self.atomic_groups[&number].plans);
                     round.push((number, reversal));
@@ -106,7 +106,7 @@ impl<'u> RevertScheduler<'u> {
         (round, busy.len())
     }
 
-    fn build_reversal(&self, number: u64, writer: &Writer, realm: &Realm) -> Result<Reversal, Conflict> {
+    fn build_revert_transaction(&self, number: u64, writer: &Writer, realm: &Realm) -> Result<RevertTransaction, Conflict> {
         if let Some(conflict) = self.find_conflict(number) {
             return Err(conflict);
         }
@@ -116,7 +116,7 @@ impl<'u> RevertScheduler<'u> {
             let changes = positions.iter().map(|at| &edit.changes[*at]).collect();
             parties.push(AccountChanges { edit, changes });
         }
-        Reversal::new(&writer.cluster, realm, &parties).map_err(Conflict::NotAtomic)
+        RevertTransaction::new(&writer.cluster, realm, &parties).map_err(Conflict::NotAtomic)
     }
 
     /// Why an atomic group cannot be reverted, if there is a reason.

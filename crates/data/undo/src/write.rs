@@ -17,8 +17,8 @@ use crate::{Change, Conflict, Edit, Field, Outcome, Value};
 const CONCURRENT_ACCOUNTS_MAX: usize = 32;
 /// The maximum number of attempts for an account whose etag keeps changing.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 8;
-/// The [`write_rank`] of a deletion. Changes of this rank or higher are written only after the
-/// account's atomic groups have been reverted.
+/// The [`write_order_rank`] of a deletion. Changes of this rank or higher are written only after
+/// the account's atomic groups have been reverted.
 const DELETION_WRITE_RANK: u8 = 7;
 
 /// A connection to one realm of a running cluster.
@@ -32,7 +32,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn name(&self, account: &str) -> String {
+    pub(crate) fn account_resource_name(&self, account: &str) -> String {
         format!("{}/accounts/{account}", self.realm)
     }
 
@@ -42,7 +42,7 @@ impl Cluster {
             return Ok(Some(realm_placeholder_account()));
         }
         let request = v1::GetAccountRequest {
-            name: self.name(id),
+            name: self.account_resource_name(id),
             ..Default::default()
         };
         match self.client.get_account(request, &self.call).await {
@@ -101,14 +101,14 @@ impl Writer {
         if self.context.is_none() {
             return Ok(true);
         }
-        let name = self.cluster.name(&edit.account);
-        edit.changes.sort_by_key(write_rank);
-        let waits = edit.planned().any(|one| one.atomic_group.is_some());
+        let name = self.cluster.account_resource_name(&edit.account);
+        edit.changes.sort_by_key(write_order_rank);
+        let waits = edit.planned_changes_mut().any(|one| one.atomic_group.is_some());
         let mut planned: Vec<_> = edit
             .changes
             .iter_mut()
             .filter(|one| one.outcome == Outcome::Planned && one.atomic_group.is_none())
-            .filter(|one| !waits || write_rank(one) < DELETION_WRITE_RANK)
+            .filter(|one| !waits || write_order_rank(one) < DELETION_WRITE_RANK)
             .collect();
         for changes in planned.chunk_by_mut(|one, next| is_profile_update(one) && is_profile_update(next)) {
             let (name, etag) = (name.clone(), edit.revision.to_string());
@@ -358,8 +358,8 @@ pub(crate) fn build_update_request<'c>(
             // A text field is cleared by listing it in the update mask without a value.
             _ => {}
         }
-        if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.group()) {
-            paths.push(change.field.group());
+        if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.name_in_change_events()) {
+            paths.push(change.field.name_in_change_events());
         }
     }
     if !paths.iter().any(|path| path == "labels") {
@@ -422,7 +422,7 @@ pub(crate) fn is_profile_update(change: &Change) -> bool {
 /// The order in which an account's changes are written. A run may stop after any change, so
 /// restrictions and second factors are added first and removed last. On a deleted account, only
 /// restrictions can change.
-fn write_rank(change: &Change) -> u8 {
+fn write_order_rank(change: &Change) -> u8 {
     match (&change.field, &change.to) {
         // Changes in atomic groups all get the last rank, so that the stable sort keeps several
         // changes of one field in order.

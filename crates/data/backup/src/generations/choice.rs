@@ -45,7 +45,7 @@ impl Generations {
     /// Also if there is none, or it is not clear which cluster is meant.
     pub async fn choose(&mut self, place: &Place, wanted: &BackupQuery) -> Result<ChosenBackup, BackupError> {
         let newest = match (&wanted.name, &wanted.cluster_id) {
-            (None, None) if !self.members.is_empty() => self.generation_at(place, wanted.moment).await?,
+            (None, None) if !self.members.is_empty() => self.current_cluster_at(place, wanted.moment).await?,
             _ => None,
         };
         let Some((cluster_id, gaps)) = newest else {
@@ -86,13 +86,13 @@ impl Generations {
     /// The ID of the cluster that was the current one at a point in time, and messages about files
     /// that could not be read. `None`: the clusters in the backup location do not form a single
     /// chain of replacements.
-    async fn generation_at(
+    async fn current_cluster_at(
         &mut self,
         place: &Place,
         moment: Option<PointInTime>,
     ) -> Result<Option<(String, Vec<String>)>, BackupError> {
         let (mut heads, mut gaps) = (BTreeSet::new(), Vec::new());
-        for root in self.root_clusters(place).await? {
+        for root in self.successor_chain_roots(place).await? {
             let line = self.follow_successors(&root).await?;
             heads.insert(line.newest_id().clone());
             gaps.extend(line.gaps.last().cloned());
@@ -113,7 +113,7 @@ impl Generations {
             };
             gaps.clear();
             if let (None, Some(location)) = (self.fence_location(&old).await?, location) {
-                let why = self.add_location(&location).await;
+                let why = self.open_and_add_place(&location).await;
                 gaps.extend(why.map(|why| {
                     format!("that time belongs to cluster {old}, whose backup location cannot be read: {why}")
                 }));
@@ -133,7 +133,7 @@ impl Generations {
 
     /// The clusters in a backup location from which the search for the newest replacement starts.
     /// Test copies are left out, unless there is no other cluster.
-    async fn root_clusters(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
+    async fn successor_chain_roots(&self, place: &Place) -> Result<BTreeSet<String>, BackupError> {
         let mut roots = clusters_with_backups(place).await?;
         for (id, member) in &self.members {
             // A restored cluster counts even if its first backup is not complete yet.
@@ -160,7 +160,7 @@ impl Generations {
         for (id, last) in self
             .members
             .iter()
-            .filter_map(|(id, one)| Some((id, one.last()?)))
+            .filter_map(|(id, one)| Some((id, one.last_fence_attempt()?)))
         {
             let Some(ready) = last.ready.value().filter(|_| !last.lift.exists()) else {
                 continue;

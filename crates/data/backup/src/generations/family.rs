@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_storage::engine::View;
 
 use super::Generations;
-use crate::ledger::StateScope;
+use crate::ledger::AvailableState;
 use crate::{BackupError, ErasureLineage, Keys, LaterErasures, Place};
 
 /// The clusters that are related to a restored state by restores.
@@ -93,7 +93,7 @@ impl ClusterFamily {
     /// # Errors
     /// If a backup location cannot be reached, or the state cannot be read.
     pub async fn later_erasures(&self, view: &dyn View) -> Result<LaterErasures, BackupError> {
-        let mut later = self.read_ledgers(StateScope::All, view).await?;
+        let mut later = self.read_ledgers(AvailableState::All, view).await?;
         later.gaps.extend(self.gaps.iter().cloned());
         Ok(later)
     }
@@ -102,7 +102,7 @@ impl ClusterFamily {
     /// successors.
     pub async fn read_ledgers(
         &self,
-        known: StateScope,
+        known: AvailableState,
         view: &dyn View,
     ) -> Result<LaterErasures, BackupError> {
         LaterErasures::read_missing_entries(known, &self.places, &self.lineage, view, &self.keys).await

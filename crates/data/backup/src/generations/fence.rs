@@ -43,7 +43,7 @@ impl OldCluster {
         )
     }
 
-    fn claim_error(&self, claim: Option<&FenceMarker>) -> BackupError {
+    fn already_claimed_error(&self, claim: Option<&FenceMarker>) -> BackupError {
         let by = claim.map_or_else(String::new, |one| {
             format!(": {}, since {}", one.cluster_id, time_text(one.time))
         });
@@ -126,7 +126,7 @@ impl Generations {
 
     /// Checks that these clusters can be fenced, each in its [own
     /// location](Generations::fence_location).
-    pub async fn fence(
+    pub async fn prepare_fence(
         &self,
         homes: &BTreeMap<String, Option<Place>>,
         new_id: &str,
@@ -142,11 +142,11 @@ impl Generations {
                 place,
                 number: member.attempts.keys().next_back().copied().unwrap_or(1),
             };
-            match member.last() {
+            match member.last_fence_attempt() {
                 Some(last) if last.lift.exists() && last.active_fence().is_none() => old.number += 1,
                 Some(last) if last.claim.value().is_none_or(|one| one.cluster_id != new_id) => {
                     return Err(last.distrust_reason().map_or_else(
-                        || old.claim_error(last.claim.value()),
+                        || old.already_claimed_error(last.claim.value()),
                         |why| cannot_fence_error(id, why),
                     ));
                 }
@@ -176,7 +176,7 @@ impl Generations {
 
 impl Fence {
     /// Fails if an old cluster may still be running, unless the operator has listed it in `named`.
-    pub async fn require_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
+    pub async fn require_old_clusters_stopped(&self, named: &BTreeSet<String>) -> Result<(), BackupError> {
         for old in self.olds.iter().filter(|old| !named.contains(&old.cluster_id)) {
             if let Some(mut life) = old.liveness().await?
                 && life.may_still_be_running().await?
@@ -192,7 +192,7 @@ impl Fence {
     }
 
     /// Writes a claim file for each old cluster, which keeps other restores from replacing it.
-    pub async fn claim(&self, now: Millis) -> Result<(), BackupError> {
+    pub async fn claim_old_clusters(&self, now: Millis) -> Result<(), BackupError> {
         let mark = FenceMarker {
             cluster_id: self.new_id.clone(),
             time: now,
@@ -201,7 +201,7 @@ impl Fence {
             let name = (&*old.directory(), &*old.file_name("claim"));
             let stored = file::write_once(&old.place, name, &mark, &self.keys).await?;
             if stored.value().is_none_or(|one| one.cluster_id != self.new_id) {
-                return Err(old.claim_error(stored.value()));
+                return Err(old.already_claimed_error(stored.value()));
             }
         }
         Ok(())
@@ -239,10 +239,10 @@ impl Fence {
 
     /// Corrects the restored log position in the files that [`Fence::raise`] wrote, if that
     /// position has changed.
-    pub async fn revise(&self, descent: &Provenance) -> Result<(), BackupError> {
+    pub async fn revise_restored_position(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
             let name = (&*old.directory(), &*old.file_name("ready"));
-            revision::revise_if_changed(&old.place, name, descent, &self.keys).await?;
+            revision::write_revision_if_changed(&old.place, name, descent, &self.keys).await?;
         }
         Ok(())
     }
@@ -295,7 +295,7 @@ impl Fence {
         mut life: Liveness,
         mut silent_at: Instant,
     ) -> Result<FenceWaitOutcome, BackupError> {
-        let give_up = Instant::now() + life.timeout() * 3;
+        let give_up = Instant::now() + life.heartbeat_timeout() * 3;
         let archive = LogArchive::new(&life.place, &life.cluster_id);
         let (mut fenced_at, mut newest) = (None, None);
         while Instant::now() < give_up {
@@ -316,7 +316,7 @@ impl Fence {
             }
             sleep(POLL_INTERVAL).await;
             if life.refresh().await? {
-                silent_at = Instant::now() + life.timeout();
+                silent_at = Instant::now() + life.heartbeat_timeout();
             }
         }
         Ok(FenceWaitOutcome::TimedOut)
@@ -345,7 +345,7 @@ impl Generations {
         let Some(last) = self
             .members
             .get(id)
-            .and_then(GenerationFiles::last)
+            .and_then(GenerationFiles::last_fence_attempt)
             .filter(|last| !last.lift.exists())
         else {
             return match self.fence_location(id).await? {

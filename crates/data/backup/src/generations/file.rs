@@ -13,7 +13,7 @@ const WRITE_ATTEMPTS: usize = 10;
 
 /// A generation file that was read: absent, authenticated or untrusted.
 #[derive(Default)]
-pub(super) enum Record<T> {
+pub(super) enum GenerationFile<T> {
     #[default]
     Absent,
     /// A key authenticates the file, or the reader requires no authentication.
@@ -22,9 +22,9 @@ pub(super) enum Record<T> {
     Untrusted(Option<T>, String),
 }
 
-impl<T> Record<T> {
+impl<T> GenerationFile<T> {
     pub(super) fn exists(&self) -> bool {
-        !matches!(self, Record::Absent)
+        !matches!(self, GenerationFile::Absent)
     }
 
     pub(super) fn trusted_value(&self) -> Option<&T> {
@@ -33,15 +33,15 @@ impl<T> Record<T> {
 
     pub(super) fn value(&self) -> Option<&T> {
         match self {
-            Record::Absent => None,
-            Record::Trusted(value) => Some(value),
-            Record::Untrusted(value, _) => value.as_ref(),
+            GenerationFile::Absent => None,
+            GenerationFile::Trusted(value) => Some(value),
+            GenerationFile::Untrusted(value, _) => value.as_ref(),
         }
     }
 
     pub(super) fn distrust_reason(&self) -> Option<&str> {
         match self {
-            Record::Untrusted(_, why) => Some(why),
+            GenerationFile::Untrusted(_, why) => Some(why),
             _ => None,
         }
     }
@@ -64,20 +64,20 @@ pub(super) fn encode(directory: &str, name: &str, value: &impl Serialize, keys: 
     format!("{json}\n{proofs}").into()
 }
 
-fn decode<T: DeserializeOwned>(directory: &str, name: &str, content: &[u8], keys: &Keys) -> Record<T> {
+fn decode<T: DeserializeOwned>(directory: &str, name: &str, content: &[u8], keys: &Keys) -> GenerationFile<T> {
     let content = String::from_utf8_lossy(content);
     let mut lines = content.lines();
     let json = lines.next().unwrap_or_default();
     let value = match serde_json::from_str(json) {
         Ok(value) => value,
-        Err(error) => return Record::Untrusted(None, format!("{directory}/{name} cannot be read: {error}")),
+        Err(error) => return GenerationFile::Untrusted(None, format!("{directory}/{name} cannot be read: {error}")),
     };
     let text = mac_input(directory, name, json);
     let mut proofs = lines.filter_map(|line| blake3::Hash::from_hex(line).ok());
     let is_proven = proofs.any(|proof| keys.keys.iter().any(|key| key.mac(&text) == proof));
     match is_proven || keys.keys.is_empty() || keys.allow_unencrypted {
-        true => Record::Trusted(value),
-        false => Record::Untrusted(
+        true => GenerationFile::Trusted(value),
+        false => GenerationFile::Untrusted(
             Some(value),
             format!("{directory}/{name} was written with another key, or was changed"),
         ),
@@ -89,11 +89,11 @@ pub(super) async fn read<T: DeserializeOwned>(
     directory: &str,
     name: &str,
     keys: &Keys,
-) -> Result<Record<T>, BackupError> {
+) -> Result<GenerationFile<T>, BackupError> {
     match place.store.read(directory, name, None).await {
-        Ok(content) => Ok(content.map_or(Record::Absent, |content| decode(directory, name, &content, keys))),
+        Ok(content) => Ok(content.map_or(GenerationFile::Absent, |content| decode(directory, name, &content, keys))),
         Err(error) if error.is_outage() => Err(error),
-        Err(error) => Ok(Record::Untrusted(None, error.to_string())),
+        Err(error) => Ok(GenerationFile::Untrusted(None, error.to_string())),
     }
 }
 
@@ -103,14 +103,14 @@ pub(super) async fn write_once<T: Serialize + DeserializeOwned>(
     (directory, name): (&str, &str),
     value: &T,
     keys: &Keys,
-) -> Result<Record<T>, BackupError> {
+) -> Result<GenerationFile<T>, BackupError> {
     let content = encode(directory, name, value, keys);
     for _ in 0..WRITE_ATTEMPTS {
         let store = &place.store;
         store
             .create_if_absent(directory, name, content.clone().into())
             .await?;
-        store.grant_access(directory).await?;
+        store.grant_folder_owner_access(directory).await?;
         // Read the file back, and retry if it is missing. S3 also refuses a conditional write
         // because of a concurrent one, which may then fail.
         let stored = read(place, directory, name, keys).await?;
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn the_files_keep_their_form() {
         let stored = include_bytes!("../../tests/folder/generations-1/1-ready");
-        let ready: Record<Provenance> = decode("generations-1", "1-ready", stored, &keys(&["a"]));
+        let ready: GenerationFile<Provenance> = decode("generations-1", "1-ready", stored, &keys(&["a"]));
         let again = encode("generations-1", "1-ready", ready.value().unwrap(), &keys(&["a"]));
         assert_eq!(String::from_utf8_lossy(&again), String::from_utf8_lossy(stored));
         assert_eq!(ready.trusted_value().unwrap().generation, 2);

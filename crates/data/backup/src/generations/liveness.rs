@@ -33,7 +33,7 @@ pub struct Liveness {
 }
 
 /// The clock and capabilities of a backup location, found by writing a test file.
-pub(crate) struct Probe {
+pub(crate) struct ProbeResult {
     pub(crate) now: Millis,
     /// Whether the location supports conditional writes (create if absent).
     pub(crate) has_conditions: bool,
@@ -47,22 +47,22 @@ impl Place {
 
     /// Writes and deletes a test file, to learn the location's time and whether it supports
     /// conditional writes.
-    pub(crate) async fn probe(&self) -> Result<Probe, BackupError> {
-        const FILE: &str = "probe";
+    pub(crate) async fn probe(&self) -> Result<ProbeResult, BackupError> {
+        const PROBE_FILE: &str = "probe";
         let (store, directory) = (self.store.fail_fast(), &format!(".probe-{}", random_hex_token()));
-        store.write(directory, FILE, "1".into()).await?;
-        let second = store.create_if_absent(directory, FILE, "2".into()).await;
+        store.write(directory, PROBE_FILE, "1".into()).await?;
+        let second = store.create_if_absent(directory, PROBE_FILE, "2".into()).await;
         // Some services report a failed precondition like any other error. So also check that a
         // conditional write of a new file succeeds.
         let first = store.create_if_absent(directory, "other", "1".into()).await;
-        let found = store.read_with_write_time(directory, FILE, None).await;
+        let found = store.read_with_write_time(directory, PROBE_FILE, None).await;
         // A bucket with a retention lock keeps the test files, which does no harm.
-        drop(store.delete(directory, &[FILE.into(), "other".into()]).await);
+        drop(store.delete(directory, &[PROBE_FILE.into(), "other".into()]).await);
         let lost = || BackupError::Invalid(format!("{} has lost a file that was just written", self.shown()));
         let (content, now) = found?.ok_or_else(lost)?;
         match (first, second) {
             (Err(error), _) | (_, Err(error)) if error.is_outage() => Err(error),
-            (first, second) => Ok(Probe {
+            (first, second) => Ok(ProbeResult {
                 now,
                 has_conditions: first.is_ok() && content == "1" && !matches!(second, Ok(true)),
             }),
@@ -84,7 +84,7 @@ impl Liveness {
                 .await?
                 .map(|file| file.time),
         };
-        let stop = match StopRecords::new(place, cluster_id).last().await {
+        let stop = match StopRecords::new(place, cluster_id).final_record().await {
             Err(error) if error.is_outage() => return Err(error),
             // Without its shutdown records, the cluster counts as possibly running.
             read => read.ok().flatten(),
@@ -117,7 +117,7 @@ impl Liveness {
     pub async fn all(places: &[Place]) -> Result<BTreeMap<String, Self>, BackupError> {
         let (mut ids, mut all) = (BTreeSet::new(), BTreeMap::new());
         for place in places {
-            ids.extend(place.subdirectories(ledger::DIRECTORY).await?);
+            ids.extend(place.subdirectories(ledger::LEDGER_DIRECTORY_PREFIX).await?);
         }
         for id in ids {
             all.extend(Liveness::find(places, &id).await?.map(|life| (id, life)));
@@ -160,14 +160,14 @@ impl Liveness {
     }
 
     /// The interval of the leader's heartbeats.
-    pub fn interval(&self) -> Duration {
+    pub fn heartbeat_interval(&self) -> Duration {
         let noted = self.end.as_ref().and_then(|end| end.interval_s);
         Duration::from_secs(noted.unwrap_or(DEFAULT_HEARTBEAT_INTERVAL_S))
     }
 
     /// After this long without a heartbeat, the cluster counts as stopped.
-    pub fn timeout(&self) -> Duration {
-        HEARTBEAT_TIMEOUT_MIN.max(self.interval() * 3)
+    pub fn heartbeat_timeout(&self) -> Duration {
+        HEARTBEAT_TIMEOUT_MIN.max(self.heartbeat_interval() * 3)
     }
 
     /// How much longer the cluster counts as running, if no further heartbeat arrives.
@@ -176,7 +176,7 @@ impl Liveness {
             return Duration::ZERO;
         }
         let age = Duration::from_millis(now.0.saturating_sub(self.written.0));
-        self.timeout().saturating_sub(age)
+        self.heartbeat_timeout().saturating_sub(age)
     }
 
     /// Reads the backup location again. Returns whether there is a new heartbeat.

@@ -7,13 +7,13 @@ use holdfast_types::Millis;
 
 use super::choice::clusters_with_backups;
 use super::{Generations, Liveness, Role};
-use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, StartRecord, time_text};
+use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, InitialRestrictionsRecord, time_text};
 
 /// The backups and log files of one cluster that are to be deleted.
-pub struct Removal {
+pub struct ClusterFileRemoval {
     place: Place,
     archive: LogArchive,
-    start: StartRecord,
+    start: InitialRestrictionsRecord,
     /// The complete backups, oldest first.
     pub backups: Vec<Manifest>,
     /// The number of files of the archived log.
@@ -31,8 +31,8 @@ impl Generations {
         place: &Place,
         cluster_id: &str,
         even_if_last: bool,
-    ) -> Result<Removal, BackupError> {
-        if !place.knows(cluster_id).await? && !StartRecord::new(place, cluster_id).exists().await? {
+    ) -> Result<ClusterFileRemoval, BackupError> {
+        if !place.knows(cluster_id).await? && !InitialRestrictionsRecord::new(place, cluster_id).exists().await? {
             return Err(RefusalKind::Input.because(
                 format!("{} has nothing of cluster {cluster_id}", place.shown()),
                 "`holdfast backup list` shows the clusters",
@@ -46,7 +46,7 @@ impl Generations {
                     "cluster {cluster_id} may still run: it wrote to the backup location at {}",
                     time_text(life.written)
                 ),
-                format!("stop it, and wait for {} seconds", life.timeout().as_secs()),
+                format!("stop it, and wait for {} seconds", life.heartbeat_timeout().as_secs()),
             ));
         }
         let archive = LogArchive::new(place, cluster_id);
@@ -54,17 +54,17 @@ impl Generations {
         let backups = listed.filter_map(|backup| backup.manifest);
         let backups: Vec<_> = backups.filter(|one| one.cluster_id == cluster_id).collect();
         if !even_if_last && !backups.is_empty() {
-            self.require_later_backup(cluster_id).await?;
+            self.require_successor_backup(cluster_id).await?;
         }
         let log_files = archive.files().await?.len();
         if log_files > 0 && self.originals_of_copy(cluster_id).is_none() {
-            self.require_no_earlier_backup(cluster_id, even_if_last).await?;
+            self.require_no_predecessor_backup(cluster_id, even_if_last).await?;
         }
-        Ok(Removal {
+        Ok(ClusterFileRemoval {
             place: place.clone(),
             log_files,
             archive,
-            start: StartRecord::new(place, cluster_id),
+            start: InitialRestrictionsRecord::new(place, cluster_id),
             backups,
         })
     }
@@ -72,7 +72,7 @@ impl Generations {
     /// Fails if a cluster that this one has replaced still has a backup. A restore of that backup
     /// needs this cluster's log to find later bans. With `accepts_doubt`, an unreadable backup
     /// location counts as empty.
-    async fn require_no_earlier_backup(
+    async fn require_no_predecessor_backup(
         &mut self,
         cluster_id: &str,
         accepts_doubt: bool,
@@ -87,7 +87,7 @@ impl Generations {
                 .filter(|(old, _)| seen.insert(old.clone()))
             {
                 if let (None, Some(location)) = (self.fence_location(&old).await?, location)
-                    && let Some(why) = self.add_location(&location).await.filter(|_| !accepts_doubt)
+                    && let Some(why) = self.open_and_add_place(&location).await.filter(|_| !accepts_doubt)
                 {
                     return Err(RefusalKind::State.because(
                         format!("the earlier cluster {old} may have backups that need this log: {why}"),
@@ -113,7 +113,7 @@ impl Generations {
         Ok(())
     }
 
-    async fn require_later_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
+    async fn require_successor_backup(&mut self, cluster_id: &str) -> Result<(), BackupError> {
         let (line, role) = (
             self.follow_successors(cluster_id).await?,
             self.cluster_role(cluster_id, false),
@@ -139,14 +139,14 @@ impl Generations {
     }
 }
 
-impl Removal {
+impl ClusterFileRemoval {
     /// Deletes the files. After a failure, running the removal again deletes the rest.
     ///
     /// # Errors
     /// If the backup location refuses, as a locked bucket does.
     pub async fn delete_cluster_files(&self) -> Result<(), BackupError> {
         for manifest in &self.backups {
-            self.place.delete_rows_first(manifest).await?;
+            self.place.delete_backup_manifest_last(manifest).await?;
         }
         self.start.delete_before(Millis(u64::MAX)).await?;
         self.archive.delete(|_| true).await

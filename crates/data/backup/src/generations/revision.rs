@@ -13,7 +13,7 @@ use holdfast_types::Millis;
 use serde::{Deserialize, Serialize};
 
 use super::Provenance;
-use super::file::{self, Record};
+use super::file::{self, GenerationFile};
 use crate::{BackupError, Keys, Place, RefusalKind};
 
 /// The fields of a [`Provenance`] that describe the restored state.
@@ -46,9 +46,9 @@ impl Revision {
 
 /// A file with a [`Provenance`], and its revisions.
 #[derive(Default)]
-pub(super) struct RevisedRecord {
+pub(super) struct RevisedProvenance {
     /// The file's content after the last revision.
-    pub(super) descent: Record<Provenance>,
+    pub(super) descent: GenerationFile<Provenance>,
     /// The number of the last revision. 0: there is none.
     pub(super) number: u64,
     /// Why the last revision cannot be trusted. The revision is then ignored, but the fence that
@@ -56,7 +56,7 @@ pub(super) struct RevisedRecord {
     pub(super) distrust_reason: Option<String>,
 }
 
-impl RevisedRecord {
+impl RevisedProvenance {
     /// Reads a file. `names` are all files in its directory.
     pub(super) async fn read(
         place: &Place,
@@ -65,16 +65,16 @@ impl RevisedRecord {
         keys: &Keys,
     ) -> Result<Self, BackupError> {
         let number_of = |other: &String| other.strip_prefix(name)?.strip_prefix('.')?.parse().ok();
-        let mut revised = RevisedRecord {
+        let mut revised = RevisedProvenance {
             descent: file::read(place, directory, name, keys).await?,
             number: names.iter().filter_map(number_of).max().unwrap_or(0),
             distrust_reason: None,
         };
-        if let (Record::Trusted(descent), number @ 1..) = (&mut revised.descent, revised.number) {
+        if let (GenerationFile::Trusted(descent), number @ 1..) = (&mut revised.descent, revised.number) {
             match file::read::<Revision>(place, directory, &format!("{name}.{number}"), keys).await? {
-                Record::Trusted(revision) => revision.apply_to(descent),
-                Record::Untrusted(_, why) => revised.distrust_reason = Some(why),
-                Record::Absent => {}
+                GenerationFile::Trusted(revision) => revision.apply_to(descent),
+                GenerationFile::Untrusted(_, why) => revised.distrust_reason = Some(why),
+                GenerationFile::Absent => {}
             }
         }
         Ok(revised)
@@ -83,14 +83,14 @@ impl RevisedRecord {
 
 /// Writes a new revision of a file, unless the file already describes the restored state in
 /// `descent`.
-pub(super) async fn revise_if_changed(
+pub(super) async fn write_revision_if_changed(
     place: &Place,
     (directory, name): (&str, &str),
     descent: &Provenance,
     keys: &Keys,
 ) -> Result<(), BackupError> {
     let names = place.files(directory).await?;
-    let stored = RevisedRecord::read(place, (directory, name), &names, keys).await?;
+    let stored = RevisedProvenance::read(place, (directory, name), &names, keys).await?;
     let revision = Revision::from_provenance(descent);
     if stored.distrust_reason.is_none()
         && stored.descent.value().map(Revision::from_provenance).as_ref() == Some(&revision)
@@ -101,7 +101,7 @@ pub(super) async fn revise_if_changed(
     let content = file::encode(directory, &name, &revision, keys);
     // Use `create`, because a test copy's backup location may not support conditional writes.
     place.store.create(directory, &name, content.into()).await?;
-    place.store.grant_access(directory).await?;
+    place.store.grant_folder_owner_access(directory).await?;
     match file::read::<Revision>(place, directory, &name, keys)
         .await?
         .trusted_value()
@@ -135,14 +135,14 @@ mod tests {
         let keys = Keys::from(Key::parse(&"a".repeat(64)).unwrap());
         let read = async || {
             let names = place.files(directory).await.unwrap();
-            let revised = RevisedRecord::read(&place, (directory, "1-ready"), &names, &keys).await;
+            let revised = RevisedProvenance::read(&place, (directory, "1-ready"), &names, &keys).await;
             revised.unwrap()
         };
 
         let mut descent = read().await.descent.trusted_value().unwrap().clone();
         for (log_index, number) in [(40, 0), (55, 1), (55, 1), (40, 2)] {
             descent.log_index = log_index;
-            revise_if_changed(&place, (directory, "1-ready"), &descent, &keys)
+            write_revision_if_changed(&place, (directory, "1-ready"), &descent, &keys)
                 .await
                 .unwrap();
             let revised = read().await;

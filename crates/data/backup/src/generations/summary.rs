@@ -77,7 +77,7 @@ impl Generations {
         let open = self
             .members
             .get(cluster_id)
-            .and_then(|one| one.last())
+            .and_then(|one| one.last_fence_attempt())
             .filter(|last| !last.lift.exists());
         if let Some(new) = self.successor(cluster_id) {
             Role::Replaced(Box::new(new.clone()))

@@ -20,17 +20,17 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
 use super::{
-    END_FILE, EndMarker, Ledger, entry_stamp, missing_ranges, origin_fingerprint, state_has_entry,
+    END_MARKER_FILE, EndMarker, Ledger, entry_stamp, missing_ranges, bootstrap_fingerprint, state_has_entry,
     state_read_error,
 };
 use crate::log_archive::{LogContent, LogFile};
 use crate::{BackupError, Fault, Format, Key, Keys};
 
 /// The maximum number of ledger files that one run of the copier verifies.
-const FILES_VERIFIED_PER_COPY: usize = 16;
+const FILES_VERIFIED_PER_RUN_MAX: usize = 16;
 /// The maximum number of file names that one run of the copier lists, on average. This is one page
 /// of a bucket listing.
-const NAMES_LISTED_PER_COPY: usize = 1_000;
+const FILE_NAMES_LISTED_PER_RUN: usize = 1_000;
 
 /// Copies the ledger to the backup location, and tracks which of its files were verified.
 #[derive(Debug, Default)]
@@ -80,7 +80,7 @@ impl LedgerCopier {
             copying.new_end_marker(self.interval_s)?,
         );
         if let Some(before) = &before {
-            if before.has_other_origin(end.origin.as_ref()) || before.ancestors != end.ancestors {
+            if before.is_from_other_bootstrap(end.origin.as_ref()) || before.ancestors != end.ancestors {
                 self.first_lost = Some(1);
                 return Err(copying.duplicate_id_error());
             }
@@ -109,7 +109,7 @@ impl LedgerCopier {
                     copying.require_entries_match_state(newest).await?;
                 }
                 let runs = missing_ranges(&files, inherited, end.last);
-                until_listing = files.len() / NAMES_LISTED_PER_COPY;
+                until_listing = files.len() / FILE_NAMES_LISTED_PER_RUN;
                 if self.unchecked.is_empty() {
                     self.unchecked = files;
                 }
@@ -140,13 +140,13 @@ impl LedgerCopier {
         log_clock: Millis,
         key: Option<&Key>,
     ) -> Result<(), BackupError> {
-        if ledger.covers_state(view).await? {
+        if ledger.has_all_entries_of_state(view).await? {
             return Ok(());
         }
         self.copies_until_listing = 1;
         let copied = self.copy(ledger, view, log_clock, key).await;
         // Ignore the error if another node, stopping at the same time, has copied these entries.
-        match copied.is_err() && ledger.covers_state(view).await? {
+        match copied.is_err() && ledger.has_all_entries_of_state(view).await? {
             true => Ok(()),
             false => copied.map(drop),
         }
@@ -169,7 +169,7 @@ impl LedgerCopier {
 
     async fn verify_next_files(&mut self, copying: &CopyRun<'_>) -> Result<(), BackupError> {
         let mut entries = 0;
-        for _ in 0..FILES_VERIFIED_PER_COPY {
+        for _ in 0..FILES_VERIFIED_PER_RUN_MAX {
             let Some(file) = self
                 .unchecked
                 .last()
@@ -197,7 +197,7 @@ impl LedgerCopier {
 impl Ledger {
     /// Whether the ledger in the backup location reaches at least as far as the ledger in `view`,
     /// and has the same history.
-    pub async fn covers_state(&self, view: &dyn View) -> Result<bool, BackupError> {
+    pub async fn has_all_entries_of_state(&self, view: &dyn View) -> Result<bool, BackupError> {
         let end = match self.read_end_marker().await {
             Ok(Some(end)) => end,
             Ok(None) | Err(BackupError::LedgerGap(_)) => return Ok(false),
@@ -205,13 +205,13 @@ impl Ledger {
         };
         let last = ledger::last(view).map_err(state_read_error)?;
         let has_last = end.last > last || (end.last == last && entry_stamp(view, last)? == end.last_stamp);
-        Ok(has_last && !end.has_other_origin(origin_fingerprint(view)?.as_ref()))
+        Ok(has_last && !end.is_from_other_bootstrap(bootstrap_fingerprint(view)?.as_ref()))
     }
 
     /// Appends the ledger entries that are in `view`, a state of this ledger's cluster, but that
     /// the cluster had not copied yet. The cluster that replaces it cannot do that if it uses
     /// another backup location.
-    pub async fn complete(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
+    pub async fn append_uncopied_entries(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
         let last = ledger::last(view).map_err(state_read_error)?;
         let Some(end) = self.read_end_marker().await?.filter(|end| end.last < last) else {
             return Ok(());
@@ -225,7 +225,7 @@ impl Ledger {
             key: own_key.or(keys.keys.first()),
         };
         copying.append_missing_entries(last).await?;
-        self.place.store.grant_access(&self.directory).await
+        self.place.store.grant_folder_owner_access(&self.directory).await
     }
 }
 
@@ -269,7 +269,7 @@ impl CopyRun<'_> {
             last,
             last_stamp: entry_stamp(self.view, last)?,
             time_ms: self.log_clock.0,
-            origin: origin_fingerprint(self.view)?,
+            origin: bootstrap_fingerprint(self.view)?,
             repeated: self.stages.repeated.clone(),
             forks: self.stages.forks.clone(),
             fork_stamps,
@@ -305,7 +305,7 @@ impl CopyRun<'_> {
             // restore that needs it will report the gap.
             _ => return Ok(()),
         };
-        if before.has_other_origin(origin_fingerprint(self.view)?.as_ref())
+        if before.is_from_other_bootstrap(bootstrap_fingerprint(self.view)?.as_ref())
             || entry_stamp(self.view, before.last)? != before.last_stamp
         {
             return Ok(());
@@ -333,7 +333,7 @@ impl CopyRun<'_> {
     async fn write_end_marker(&self, end: &EndMarker) -> Result<(), BackupError> {
         let text = serde_json::to_vec(end).expect("it is valid JSON");
         let Ledger { place, directory } = self.ledger;
-        place.store.rewrite(directory, END_FILE, text.into()).await
+        place.store.rewrite(directory, END_MARKER_FILE, text.into()).await
     }
 
     /// Fails unless the entries in this ledger file match those in the cluster's state.

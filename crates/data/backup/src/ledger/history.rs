@@ -60,12 +60,12 @@ impl LedgerHistory {
     /// Whether this cluster certainly has the ledger entry `number` of the cluster `of`. A restore
     /// renumbers the entries that it re-applies, so the result may be `false` even if this cluster
     /// first wrote the entry.
-    pub fn knows(&self, of: &LedgerHistory, number: u64) -> bool {
+    pub fn has_seen_entry(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || self.seen.get(&of.cluster).is_some_and(|last| number <= *last)
     }
 
-    /// Like [`LedgerHistory::knows`], but an entry that `of` inherited also counts if this cluster
-    /// has the original entry.
+    /// Like [`LedgerHistory::has_seen_entry`], but an entry that `of` inherited also counts if this
+    /// cluster has the original entry.
     pub fn has_entry_or_its_original(&self, of: &LedgerHistory, number: u64) -> bool {
         let has_source = |(cluster, last): (&String, &u64)| {
             self.seen.get(cluster).max(self.line.get(cluster)) >= Some(last)
@@ -73,12 +73,12 @@ impl LedgerHistory {
         // A restore by release 0.3.0 did not record which ledgers it inherited from.
         let has_sources =
             !of.seen.is_empty() && of.seen.iter().filter(|(_, last)| **last > 0).all(has_source);
-        self.knows(of, number) || self.has(of, number) || (number <= of.inherited && has_sources)
+        self.has_seen_entry(of, number) || self.has_entry_in_own_past(of, number) || (number <= of.inherited && has_sources)
     }
 
     /// Whether the entry `number` of the cluster `of` is part of this cluster's own past, as
     /// opposed to an entry that a restore only read from a ledger.
-    pub fn has(&self, of: &LedgerHistory, number: u64) -> bool {
+    pub fn has_entry_in_own_past(&self, of: &LedgerHistory, number: u64) -> bool {
         self == of || number <= self.last_shared_entry(of)
     }
 

@@ -12,8 +12,8 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_types::{Erasure, Millis, Stamp};
 
-use super::reading::{LedgerCopies, LedgerReader, ReadEntries};
-use super::{Ledger, LedgerHistory, origin_fingerprint, state_read_error};
+use super::reading::{LedgerCopies, LedgerReader, LedgerReadResult};
+use super::{Ledger, LedgerHistory, bootstrap_fingerprint, state_read_error};
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
 
@@ -46,7 +46,7 @@ impl ErasureLineage {
 /// family, the reader reports only problems that are certain, and keeps only a sample of the ledger
 /// entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum StateScope {
+pub enum AvailableState {
     /// The whole state.
     All,
     /// Only the state's meta column family.
@@ -124,11 +124,11 @@ impl LaterErasures {
         view: &dyn View,
         keys: &Keys,
     ) -> Result<Self, BackupError> {
-        Self::read_missing_entries(StateScope::All, places, lineage, view, keys).await
+        Self::read_missing_entries(AvailableState::All, places, lineage, view, keys).await
     }
 
     pub(crate) async fn read_missing_entries(
-        known: StateScope,
+        known: AvailableState,
         places: &[Place],
         lineage: &ErasureLineage,
         view: &dyn View,
@@ -136,7 +136,7 @@ impl LaterErasures {
     ) -> Result<Self, BackupError> {
         let (stages, origin) = (
             ledger::stages(view).map_err(state_read_error)?.value,
-            origin_fingerprint(view)?,
+            bootstrap_fingerprint(view)?,
         );
         let answers = lineage.decisions(&stages);
         let left_out = answers.iter().filter(|(_, counts)| !**counts);
@@ -172,21 +172,21 @@ impl LaterErasures {
                 ));
             }
         }
-        later.add_relatives(&reading, &found, &mut unused).await?;
+        later.read_related_ledgers(&reading, &found, &mut unused).await?;
         // Related clusters are recognized by the default realm. A backup from before that realm
         // existed cannot show that a cluster is unrelated.
-        if known == StateScope::All || reading.origin.is_some() {
+        if known == AvailableState::All || reading.origin.is_some() {
             later.unrelated.extend(unused.into_keys());
         }
         later.entries.sort_by_key(|entry| entry.stamp);
-        later.read_earlier_entries(&reading, &found).await?;
+        later.read_already_reapplied_entries(&reading, &found).await?;
         Ok(later)
     }
 
     /// Reads the ledgers of the related clusters whose erasures are re-applied, and notes the
     /// clusters that still need the operator's decision. Removes from `unused` each cluster that
     /// the operator's decision applies to.
-    async fn add_relatives(
+    async fn read_related_ledgers(
         &mut self,
         reading: &LedgerReader<'_>,
         found: &BTreeMap<String, LedgerCopies>,
@@ -202,12 +202,12 @@ impl LaterErasures {
             }
             let Some(mut read) = reading.read_related_ledger(cluster, copies).await? else {
                 self.unrelated
-                    .extend((is_named && reading.known == StateScope::All).then(|| cluster.clone()));
+                    .extend((is_named && reading.known == AvailableState::All).then(|| cluster.clone()));
                 continue;
             };
             self.related.insert(cluster.clone());
             let end = copies.ends.first().cloned().unwrap_or_default();
-            for source in reading.missing_source_clusters(&end, found) {
+            for source in reading.clusters_with_missing_inherited_entries(&end, found) {
                 unused.remove(source);
                 if !self.left_out.contains(source) {
                     read.gaps.push(format!(
@@ -232,12 +232,12 @@ impl LaterErasures {
     }
 
     /// Reads the entries that earlier restores have re-applied into [`LaterErasures::earlier`].
-    async fn read_earlier_entries(
+    async fn read_already_reapplied_entries(
         &mut self,
         reading: &LedgerReader<'_>,
         found: &BTreeMap<String, LedgerCopies>,
     ) -> Result<(), BackupError> {
-        if self.histories.is_empty() || reading.known != StateScope::All {
+        if self.histories.is_empty() || reading.known != AvailableState::All {
             return Ok(());
         }
         for (cluster, copies) in found {
@@ -289,7 +289,7 @@ impl LaterErasures {
             .unwrap_or(&self.own)
     }
 
-    fn add_cluster_entries(&mut self, cluster: &str, read: ReadEntries) {
+    fn add_cluster_entries(&mut self, cluster: &str, read: LedgerReadResult) {
         if let Some(history) = &read.history {
             let keys = read.entries.iter().map(|entry| (entry.stamp, entry.number));
             self.histories.extend(keys.map(|key| (key, history.clone())));

@@ -1,7 +1,7 @@
 //! Finds the oldest data in a backup location, which may still contain erased people.
 
 use crate::log_archive::{LOG_PREFIX, LogArchive};
-use crate::start::{self, StartRecord};
+use crate::start::{self, InitialRestrictionsRecord};
 use crate::time::scheduled_backup_time;
 use crate::{BackupError, Place};
 
@@ -58,11 +58,11 @@ impl OldestBackupData {
                 None => {}
             }
         }
-        // A start record (the restrictions that a restored cluster began with) has personal data.
-        // This cluster deletes its own before its log, so check only those of other clusters.
-        for cluster in place.subdirectories(start::DIRECTORY).await? {
-            if cluster != cluster_id && StartRecord::new(place, &cluster).exists().await? {
-                found.note_data_of_other_cluster(&format!("{}{cluster}", start::DIRECTORY));
+        // An initial restrictions record has personal data. This cluster deletes its own before its
+        // log, so check only those of other clusters.
+        for cluster in place.subdirectories(start::DIRECTORY_PREFIX).await? {
+            if cluster != cluster_id && InitialRestrictionsRecord::new(place, &cluster).exists().await? {
+                found.note_data_of_other_cluster(&format!("{}{cluster}", start::DIRECTORY_PREFIX));
             }
         }
         if place.keeps_versions() {

@@ -11,7 +11,7 @@ use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
-    DIRECTORY, END_FILE, EndMarker, ErasureLineage, Ledger, LedgerHistory, StateScope, entry_stamp,
+    LEDGER_DIRECTORY_PREFIX, END_MARKER_FILE, EndMarker, ErasureLineage, Ledger, LedgerHistory, AvailableState, entry_stamp,
     state_has_entry, state_read_error,
 };
 use crate::log_archive::LogFile;
@@ -37,7 +37,7 @@ impl LedgerCopies {
 
     /// An upper bound on the number of the last ledger entry that a state from `time` can have. The
     /// ledger has all entries up to the time in each file's name.
-    fn last_entry_until(&self, time: Millis) -> u64 {
+    fn last_possible_entry_at(&self, time: Millis) -> u64 {
         let files = || self.files.iter().map(|(file, _)| file);
         let Some(next) = files().map(|file| file.time).filter(|one| *one > time).min() else {
             return self.last_entry_number();
@@ -52,7 +52,7 @@ impl LedgerCopies {
 
 /// What was read of one cluster's ledger.
 #[derive(Default)]
-pub(super) struct ReadEntries {
+pub(super) struct LedgerReadResult {
     pub(super) entries: Vec<Entry>,
     pub(super) sources: Vec<(Ledger, LogFile, u64)>,
     /// The history that the entries were written in. `None`: they continue the restored state's own
@@ -65,7 +65,7 @@ pub(super) struct ReadEntries {
     pub(super) has_unencrypted: bool,
 }
 
-impl ReadEntries {
+impl LedgerReadResult {
     fn add_gap(&mut self, cluster: &str, from: u64, to: u64, cause: Option<BackupError>) {
         if from <= to && !planted!("gap-in-the-ledger-ignored") {
             self.has_unencrypted |= matches!(cause, Some(BackupError::Unencrypted(_)));
@@ -78,7 +78,7 @@ impl ReadEntries {
 }
 
 pub(super) struct LedgerReader<'r> {
-    pub(super) known: StateScope,
+    pub(super) known: AvailableState,
     pub(super) lineage: &'r ErasureLineage,
     pub(super) answers: BTreeMap<String, bool>,
     pub(super) view: &'r dyn View,
@@ -105,13 +105,13 @@ impl LedgerReader<'_> {
             .iter()
             .chain([cluster])
             .any(|one| self.is_in_lineage(one));
-        shares_origin || (shares_ancestor && !end.has_other_origin(self.origin.as_ref()))
+        shares_origin || (shares_ancestor && !end.is_from_other_bootstrap(self.origin.as_ref()))
     }
 
     /// The clusters whose ledger entries a related cluster has inherited, but that are neither in
     /// the restored state nor in `found`. The related cluster's own ledger does not contain
     /// inherited entries.
-    pub(super) fn missing_source_clusters<'e>(
+    pub(super) fn clusters_with_missing_inherited_entries<'e>(
         &self,
         end: &'e EndMarker,
         found: &BTreeMap<String, LedgerCopies>,
@@ -182,7 +182,7 @@ impl LedgerReader<'_> {
             lost.extend(place.reserved_ids().await?);
         }
         for place in places {
-            for cluster in place.subdirectories(DIRECTORY).await? {
+            for cluster in place.subdirectories(LEDGER_DIRECTORY_PREFIX).await? {
                 let ledger = Ledger::new(place, &cluster);
                 let end = match ledger.read_end_marker().await {
                     Ok(Some(end)) if self.is_related(&cluster, &end) => Ok(end),
@@ -191,7 +191,7 @@ impl LedgerReader<'_> {
                         continue;
                     }
                     Ok(None) => Err(format!(
-                        "the ledger of cluster {cluster} lacks {END_FILE}, and may lack its newest entries"
+                        "the ledger of cluster {cluster} lacks {END_MARKER_FILE}, and may lack its newest entries"
                     )),
                     Err(BackupError::LedgerGap(why)) => Err(why),
                     Err(error) => return Err(error),
@@ -220,18 +220,18 @@ impl LedgerReader<'_> {
         &self,
         copies: &LedgerCopies,
         relatives: &BTreeMap<String, LedgerCopies>,
-    ) -> Result<ReadEntries, BackupError> {
+    ) -> Result<LedgerReadResult, BackupError> {
         let (cluster, last) = (
             &self.lineage.cluster_id,
             ledger::last(self.view).map_err(state_read_error)?,
         );
-        if self.known != StateScope::All {
+        if self.known != AvailableState::All {
             let last = match self.known {
-                StateScope::EarlierMeta(time) => last.max(copies.last_entry_until(time)),
+                AvailableState::EarlierMeta(time) => last.max(copies.last_possible_entry_at(time)),
                 _ => last,
             };
             let mut read = self.read_entries_after(cluster, copies, last).await?;
-            read.gaps.extend(self.truncation_gap(copies));
+            read.gaps.extend(self.describe_ledger_truncation(copies));
             return Ok(read);
         }
         // A cluster that was rolled back reuses entry numbers, but has copied none of those entries
@@ -257,7 +257,7 @@ impl LedgerReader<'_> {
             }
             read.last = read.last.max(last);
         }
-        read.gaps.extend(self.truncation_gap(copies));
+        read.gaps.extend(self.describe_ledger_truncation(copies));
         for (relative, of_relative) in relatives {
             read.gaps
                 .extend(self.gaps_from_rollbacks(relative, relatives).await?);
@@ -290,7 +290,7 @@ impl LedgerReader<'_> {
 
     /// Describes the gap if the stored ledger of the state's cluster is shorter than the state has
     /// recorded.
-    fn truncation_gap(&self, copies: &LedgerCopies) -> Option<String> {
+    fn describe_ledger_truncation(&self, copies: &LedgerCopies) -> Option<String> {
         let (cluster, recorded) = (&self.lineage.cluster_id, self.stages.recorded);
         if copies.ends.is_empty() && copies.gaps.is_empty() {
             return (self.stages.is_kept || recorded > 0)
@@ -309,7 +309,7 @@ impl LedgerReader<'_> {
         &self,
         cluster: &String,
         copies: &LedgerCopies,
-    ) -> Result<Option<ReadEntries>, BackupError> {
+    ) -> Result<Option<LedgerReadResult>, BackupError> {
         if let Some(repeated) = self.stages.repeated.get(cluster) {
             return self
                 .read_entries_after(cluster, copies, *repeated)
@@ -327,7 +327,7 @@ impl LedgerReader<'_> {
             // The state comes from a restore by release 0.3.0, which gave each re-applied ledger
             // entry its original time.
             let until = match self.known {
-                StateScope::All => Stamp(entry_stamp(self.view, self.stages.inherited)?).millis(),
+                AvailableState::All => Stamp(entry_stamp(self.view, self.stages.inherited)?).millis(),
                 _ => Millis(u64::MAX),
             };
             let ends = copies
@@ -360,11 +360,11 @@ impl LedgerReader<'_> {
         cluster: &str,
         copies: &LedgerCopies,
         mut last: u64,
-    ) -> Result<ReadEntries, BackupError> {
-        let mut read = ReadEntries {
+    ) -> Result<LedgerReadResult, BackupError> {
+        let mut read = LedgerReadResult {
             last: copies.last_entry_number().max(last),
             gaps: copies.gaps.clone(),
-            ..ReadEntries::default()
+            ..LedgerReadResult::default()
         };
         let mut cause = None;
         for (file, ledger) in &copies.files {
@@ -380,7 +380,7 @@ impl LedgerReader<'_> {
                     read.add_gap(cluster, last + 1, file.first - 1, cause.take());
                     let mut new = found.into_iter().filter(|entry| entry.number > last);
                     match self.known {
-                        StateScope::All => read.entries.extend(new),
+                        AvailableState::All => read.entries.extend(new),
                         _ if read.entries.is_empty() => {
                             read.entries
                                 .extend(new.find(|entry| entry.erasure != Erasure::Replaced));

@@ -11,17 +11,17 @@ use object_store::client::HttpError;
 use object_store::path::Path;
 use object_store::{Certificate, ClientOptions, Error, ObjectStore, RetryConfig};
 
-use super::real::{Medium, describe, error_chain};
+use super::real::{StorageMedium, describe_error_chain, error_chain};
 use super::retry::ATTEMPT_TIMEOUT;
 use super::{Backend, Client, EnvironmentVariables, Versioning};
 use crate::error::{Fault, StoreError};
 
 /// Makes the clients for a URL, without a connection.
-type Connect = fn(&str, &Settings<'_>) -> Result<Clients, String>;
+type ClientConstructor = fn(&str, &Settings<'_>) -> Result<Clients, String>;
 
 /// For each storage service: its URL scheme, the prefix of its environment variables, and its
 /// client constructor.
-const SERVICES: [(&str, &str, Connect); 3] = [
+const STORAGE_SERVICES: [(&str, &str, ClientConstructor); 3] = [
     ("s3://", "AWS_", s3::connect),
     ("gs://", "GOOGLE_", google::connect),
     ("az://", "AZURE_", azure::connect),
@@ -68,7 +68,7 @@ struct Clients {
 
 /// Opens `SCHEME://BUCKET/PREFIX`, without a connection.
 pub(super) fn open(url: &str, variables: &EnvironmentVariables) -> Result<Backend, String> {
-    let service = SERVICES.into_iter().find(|(scheme, ..)| url.starts_with(scheme));
+    let service = STORAGE_SERVICES.into_iter().find(|(scheme, ..)| url.starts_with(scheme));
     let (scheme, prefix, connect) = service.ok_or(
         "it is neither a folder nor a bucket of the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX",
     )?;
@@ -84,8 +84,8 @@ pub(super) fn open(url: &str, variables: &EnvironmentVariables) -> Result<Backen
         client,
         basic_client,
         versions,
-        root: Path::parse(root).map_err(|error| describe(&error))?,
-        medium: Medium::Bucket(Bucket {
+        root: Path::parse(root).map_err(|error| describe_error_chain(&error))?,
+        medium: StorageMedium::Bucket(Bucket {
             prefix,
             credentials_hint,
         }),
@@ -133,7 +133,7 @@ impl Settings<'_> {
 
     /// No response shows whether a bucket has soft delete. So it is assumed, unless its owner sets
     /// `DELETES_ARE_FINAL`.
-    fn versioning_or(&self, without_soft_delete: Versioning) -> Versioning {
+    fn assumed_versioning(&self, without_soft_delete: Versioning) -> Versioning {
         match self.is_enabled("DELETES_ARE_FINAL") {
             true => without_soft_delete,
             false => Versioning::Assumed,
@@ -176,10 +176,10 @@ impl Settings<'_> {
         Ok(options)
     }
 
-    fn client(&self, built: Result<impl ObjectStore, Error>) -> Result<Client, String> {
+    fn client_from_build_result(&self, built: Result<impl ObjectStore, Error>) -> Result<Client, String> {
         let why = match built {
             Ok(client) => return Ok(Arc::new(client)),
-            Err(error) => describe(&error),
+            Err(error) => describe_error_chain(&error),
         };
         Err(if why.contains("No CA certificates") {
             format!(
@@ -195,7 +195,7 @@ impl Settings<'_> {
 impl Bucket {
     /// Classifies the error of a request, and adds a hint.
     pub(super) fn classify(&self, error: &Error) -> StoreError {
-        let why = describe(error);
+        let why = describe_error_chain(error);
         let is_unreachable = error_chain(error)
             .filter_map(|cause| cause.downcast_ref::<reqwest::Error>())
             .any(reqwest::Error::is_connect);

@@ -13,7 +13,7 @@ use rustix::fs::{Dir, Mode, OFlags, openat};
 use rustix::io::Errno;
 
 use super::Backend;
-use super::real::{Medium, describe, error_chain};
+use super::real::{StorageMedium, describe_error_chain, error_chain};
 use crate::error::{Fault, StoreError};
 
 /// object_store writes a file as `NAME#NUMBER`, and then renames it.
@@ -33,13 +33,13 @@ pub(super) fn open(place: &str) -> Result<Backend, String> {
     let found = found.ok_or_else(|| format!("there is no folder {place}"))?;
     let failed = |why: String| format!("cannot open {place}: {why}");
     let path = fs::canonicalize(place).map_err(|error| failed(error.to_string()))?;
-    let client = LocalFileSystem::new_with_prefix(&path).map_err(|error| failed(describe(&error)))?;
+    let client = LocalFileSystem::new_with_prefix(&path).map_err(|error| failed(describe_error_chain(&error)))?;
     Ok(Backend {
         client: Arc::new(client.with_fsync(true).with_automatic_cleanup(true)),
         basic_client: None,
         versions: super::Versioning::RuledOut,
         root: Path::default(),
-        medium: Medium::Folder(Folder {
+        medium: StorageMedium::Folder(Folder {
             path,
             device: found.dev(),
         }),
@@ -68,8 +68,8 @@ impl Folder {
         .await
     }
 
-    /// See [`Store::grant_access`](super::Store::grant_access).
-    pub(super) async fn grant_access(&self, directory: &str) -> Result<(), StoreError> {
+    /// See [`Store::grant_folder_owner_access`](super::Store::grant_folder_owner_access).
+    pub(super) async fn grant_folder_owner_access(&self, directory: &str) -> Result<(), StoreError> {
         let (folder, directory) = (self.path.clone(), self.path.join(directory));
         run_blocking(move || {
             let model = fs::metadata(folder)?;
@@ -80,7 +80,7 @@ impl Folder {
             let directory = File::from(rustix::fs::open(&directory, flags, Mode::empty())?);
             for entry in Dir::read_from(&directory)? {
                 match openat(&directory, entry?.file_name(), flags, Mode::empty()) {
-                    Ok(file) => copy_access(
+                    Ok(file) => copy_owner_and_permissions(
                         &File::from(file),
                         |found| found.is_file() && found.nlink() == 1,
                         &model,
@@ -91,13 +91,13 @@ impl Folder {
                     Err(error) => return Err(error.into()),
                 }
             }
-            copy_access(&directory, Metadata::is_dir, &model)
+            copy_owner_and_permissions(&directory, Metadata::is_dir, &model)
         })
         .await
     }
 
-    /// See [`Store::delete_partial`](super::Store::delete_partial).
-    pub(super) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+    /// See [`Store::delete_stale_partial_files`](super::Store::delete_stale_partial_files).
+    pub(super) async fn delete_stale_partial_files(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
         let directory = self.path.join(directory);
         run_blocking(move || {
             let files = match fs::read_dir(&directory) {
@@ -122,7 +122,7 @@ impl Folder {
 }
 
 /// Gives a file of the expected kind the owner and read permissions of `model`.
-fn copy_access(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
+fn copy_owner_and_permissions(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
     let found = file.metadata()?;
     if is_expected(&found) && (found.uid(), found.gid()) != (model.uid(), model.gid()) {
         // Only root can change a file's owner, and some mounts have no owners. In those cases, only
@@ -145,7 +145,7 @@ pub(super) fn classify(error: &(dyn std::error::Error + 'static)) -> StoreError 
     } else {
         Fault::Folder
     };
-    StoreError::new(fault, describe(error))
+    StoreError::new(fault, describe_error_chain(error))
 }
 
 /// Runs work on another thread, because a mount may hang.
@@ -196,8 +196,8 @@ mod tests {
             device: 0,
         };
 
-        folder.grant_access("one").await.unwrap();
-        folder.grant_access("two").await.unwrap_err();
+        folder.grant_folder_owner_access("one").await.unwrap();
+        folder.grant_folder_owner_access("two").await.unwrap_err();
         assert_eq!(["place/one", "place/one/own"].map(owner), [nodes; 2]);
         assert_eq!(["outside", "outside/soft", "outside/hard"].map(owner), [own; 3]);
     }

@@ -18,7 +18,7 @@ impl Default for Workers {
 }
 
 /// The kind of storage behind a backup location.
-pub(super) enum Medium {
+pub(super) enum StorageMedium {
     Folder(Folder),
     Bucket(Bucket),
 }
@@ -42,44 +42,44 @@ pub(crate) fn create_folder(place: &str) -> Result<(), BackupError> {
         .map_err(|error| BackupError::Invalid(format!("cannot create the folder {place}: {error}")))
 }
 
-impl Medium {
+impl StorageMedium {
     /// Checks that a request would reach the backup location that was opened.
     pub(super) async fn check(&self) -> Result<(), StoreError> {
         match self {
-            Medium::Folder(folder) => folder.check().await,
-            Medium::Bucket(_) => Ok(()),
+            StorageMedium::Folder(folder) => folder.check().await,
+            StorageMedium::Bucket(_) => Ok(()),
         }
     }
 
-    /// See [`Store::delete_partial`](super::Store::delete_partial).
-    pub(super) async fn delete_partial(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+    /// See [`Store::delete_stale_partial_files`](super::Store::delete_stale_partial_files).
+    pub(super) async fn delete_stale_partial_files(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
         match self {
-            Medium::Folder(folder) => folder.delete_partial(directory, age).await,
-            Medium::Bucket(_) => Ok(()),
+            StorageMedium::Folder(folder) => folder.delete_stale_partial_files(directory, age).await,
+            StorageMedium::Bucket(_) => Ok(()),
         }
     }
 
     /// The absolute path of a folder.
     pub(super) fn location(&self) -> Option<String> {
         match self {
-            Medium::Folder(folder) => folder.path.to_str().map(str::to_owned),
-            Medium::Bucket(_) => None,
+            StorageMedium::Folder(folder) => folder.path.to_str().map(str::to_owned),
+            StorageMedium::Bucket(_) => None,
         }
     }
 
-    /// See [`Store::grant_access`](super::Store::grant_access).
-    pub(super) async fn grant_access(&self, directory: &str) -> Result<(), StoreError> {
+    /// See [`Store::grant_folder_owner_access`](super::Store::grant_folder_owner_access).
+    pub(super) async fn grant_folder_owner_access(&self, directory: &str) -> Result<(), StoreError> {
         match self {
-            Medium::Folder(folder) => folder.grant_access(directory).await,
-            Medium::Bucket(_) => Ok(()),
+            StorageMedium::Folder(folder) => folder.grant_folder_owner_access(directory).await,
+            StorageMedium::Bucket(_) => Ok(()),
         }
     }
 
     /// Classifies the error of a request.
     pub(super) fn classify(&self, error: &Error) -> StoreError {
         match self {
-            Medium::Folder(_) => folder::classify(error),
-            Medium::Bucket(bucket) => bucket.classify(error),
+            StorageMedium::Folder(_) => folder::classify(error),
+            StorageMedium::Bucket(bucket) => bucket.classify(error),
         }
     }
 }
@@ -92,7 +92,7 @@ pub(super) fn error_chain<'e>(
 }
 
 /// The text of an error with those of its causes. Some errors repeat their cause, and some do not.
-pub(super) fn describe(error: &(dyn std::error::Error + 'static)) -> String {
+pub(super) fn describe_error_chain(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in error_chain(error).map(ToString::to_string) {
         if !text.contains(&cause) {

@@ -18,7 +18,7 @@ use crate::{BackupError, Ledger, Workers};
 static STORES: Mutex<BTreeMap<String, Arc<InMemory>>> = Mutex::new(BTreeMap::new());
 
 /// In-memory storage, which never fails and has no partial files.
-pub(super) struct Medium;
+pub(super) struct StorageMedium;
 
 /// Opens a backup location. All locations exist.
 pub(super) fn open(place: &str, _variables: &EnvironmentVariables) -> Result<Backend, BackupError> {
@@ -29,7 +29,7 @@ pub(super) fn open(place: &str, _variables: &EnvironmentVariables) -> Result<Bac
         basic_client: None,
         versions: super::Versioning::RuledOut,
         root: Path::default(),
-        medium: Medium,
+        medium: StorageMedium,
     })
 }
 
@@ -38,12 +38,12 @@ pub(crate) fn create_folder(_place: &str) -> Result<(), BackupError> {
     Ok(())
 }
 
-impl Medium {
+impl StorageMedium {
     pub(super) async fn check(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    pub(super) async fn delete_partial(&self, _directory: &str, _age: Duration) -> Result<(), StoreError> {
+    pub(super) async fn delete_stale_partial_files(&self, _directory: &str, _age: Duration) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -51,7 +51,7 @@ impl Medium {
         None
     }
 
-    pub(super) async fn grant_access(&self, _directory: &str) -> Result<(), StoreError> {
+    pub(super) async fn grant_folder_owner_access(&self, _directory: &str) -> Result<(), StoreError> {
         Ok(())
     }
 

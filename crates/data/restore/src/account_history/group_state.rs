@@ -3,7 +3,7 @@
 //!
 //! A successor's log does not continue the previous log. It begins at the restored point in time,
 //! plus the changes that its restore re-applied. No log contains those, so
-//! [`GroupState::inherit_restrictions`] computes them.
+//! [`MergeGroupState::inherit_restrictions`] computes them.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use holdfast_types::{AccountId, Restriction};
 use super::{Action, Step, add_stricter_restrictions};
 
 #[derive(Clone, Default)]
-pub(crate) struct MemberState {
+pub(crate) struct MergeMemberState {
     pub(crate) restrictions: Vec<Restriction>,
     /// The account's survivor, and the number of the step that merged it.
     pub(crate) merge: Option<(AccountId, u64)>,
@@ -21,10 +21,10 @@ pub(crate) struct MemberState {
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct GroupState(pub(crate) BTreeMap<AccountId, MemberState>);
+pub(crate) struct MergeGroupState(pub(crate) BTreeMap<AccountId, MergeMemberState>);
 
-impl GroupState {
-    fn member(&mut self, id: &AccountId) -> &mut MemberState {
+impl MergeGroupState {
+    fn member(&mut self, id: &AccountId) -> &mut MergeMemberState {
         self.0.entry(id.clone()).or_default()
     }
 
@@ -36,7 +36,7 @@ impl GroupState {
     }
 
     /// The last survivor of an account, or else itself.
-    pub(crate) fn last_survivor<'s>(&'s self, id: &'s AccountId) -> &'s AccountId {
+    pub(crate) fn final_merge_survivor<'s>(&'s self, id: &'s AccountId) -> &'s AccountId {
         self.merge_chain(id).last().unwrap_or(id)
     }
 
@@ -46,7 +46,7 @@ impl GroupState {
         for (_, part) in self
             .0
             .iter()
-            .filter(|(part, _)| self.last_survivor(part) == self.last_survivor(id))
+            .filter(|(part, _)| self.final_merge_survivor(part) == self.final_merge_survivor(id))
         {
             add_stricter_restrictions(&mut all, &part.restrictions);
         }
@@ -95,7 +95,7 @@ impl GroupState {
     }
 
     /// Undoes an account's merge, unless the merge happened after the step `number`.
-    pub(crate) fn undo_merge_up_to(&mut self, id: &AccountId, number: u64) {
+    pub(crate) fn undo_merge_unless_after_step(&mut self, id: &AccountId, number: u64) {
         let Some((survivor, _)) = self.member(id).merge.take_if(|(_, made)| *made <= number) else {
             return;
         };
@@ -108,7 +108,7 @@ impl GroupState {
 
     /// Adds the final restrictions of the `replaced` cluster, as a restore does when it re-applies
     /// later bans.
-    pub(crate) fn inherit_restrictions(&mut self, replaced: &GroupState) {
+    pub(crate) fn inherit_restrictions(&mut self, replaced: &MergeGroupState) {
         for (owner, theirs) in replaced.0.iter().filter(|(_, one)| !one.restrictions.is_empty()) {
             // Give `owner` the restrictions even if it is merged in this state. The restore may
             // have undone that merge, because related clusters disagreed about it.
@@ -116,10 +116,10 @@ impl GroupState {
             for part in replaced
                 .0
                 .keys()
-                .filter(|part| replaced.last_survivor(part) == replaced.last_survivor(owner))
+                .filter(|part| replaced.final_merge_survivor(part) == replaced.final_merge_survivor(owner))
             {
-                let holder = self.last_survivor(part).clone();
-                if holder != *self.last_survivor(owner) {
+                let holder = self.final_merge_survivor(part).clone();
+                if holder != *self.final_merge_survivor(owner) {
                     add_stricter_restrictions(&mut self.member(&holder).restrictions, &theirs.restrictions);
                 }
             }

@@ -9,7 +9,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Restriction};
 
 use super::restrictions::RestrictionDiff;
-use super::{AccountHistory, Action, GroupState, MergeGroup, SharedRealm};
+use super::{AccountHistory, Action, MergeGroupState, MergeGroup, SharedRealm};
 
 impl AccountHistory {
     /// The restrictions that the account may have had right after the successor cluster was
@@ -33,7 +33,7 @@ impl AccountHistory {
         let now = group.final_state(
             &group.initial_state(restored)?,
             &self.starts[..self.log],
-            GroupState::apply_step,
+            MergeGroupState::apply_step,
         );
         all.extend(now.restrictions(id));
         Ok(Some(all))
@@ -61,7 +61,7 @@ impl RestrictionDiff<'_> {
             }
             has_set |= !authors.is_empty();
             named += usize::from(!authors.is_empty() && !new.actor.is_empty());
-            self.record_restriction_set(new, authors)?;
+            self.record_restriction_imposed(new, authors)?;
         }
         // A request that adds a restriction in its own actor's name seldom removes another one too.
         // So assume that the earlier restore removed any missing restriction.

@@ -16,14 +16,14 @@ use super::{AccountHistory, Action, Author, SharedRealm};
 use crate::support::damaged_row_error;
 
 /// The key of the row that reserves an identifier for one account (the identifier's claim).
-pub(crate) type Claim = Vec<u8>;
+pub(crate) type ClaimRowKey = Vec<u8>;
 
-pub(crate) fn claim_key(realm: &Realm, identifier: &Identifier) -> Claim {
+pub(crate) fn claim_key(realm: &Realm, identifier: &Identifier) -> ClaimRowKey {
     let (_, key) = schema::key(realm, &RowKey::Claim(identifier.canonical.clone()));
     key.to_vec()
 }
 
-fn claim_keys(realm: &Realm, account: &Account) -> BTreeSet<Claim> {
+fn claim_keys(realm: &Realm, account: &Account) -> BTreeSet<ClaimRowKey> {
     account
         .identifiers
         .iter()
@@ -39,7 +39,7 @@ impl AccountHistory {
         &self,
         realm: &SharedRealm,
         (id, row): (&AccountId, &Bytes),
-        written: &BTreeSet<Claim>,
+        written: &BTreeSet<ClaimRowKey>,
         authors: Vec<Author>,
     ) -> Result<(), EngineError> {
         let (key, record) = (
@@ -51,7 +51,7 @@ impl AccountHistory {
             Some(json) => serde_json::from_slice(&json).map_err(damaged_row_error)?,
             None => self.restored_identifier_keys(realm, id)?,
         };
-        let is_removed = |claim: &&Claim| !authors.is_empty() && written.contains(*claim);
+        let is_removed = |claim: &&ClaimRowKey| !authors.is_empty() && written.contains(*claim);
         let action = Action::ChangeIdentifiers {
             removed: ever.difference(&after).filter(is_removed).cloned().collect(),
             added: after.intersection(written).cloned().collect(),
@@ -71,7 +71,7 @@ impl AccountHistory {
         &self,
         realm: &SharedRealm,
         id: &AccountId,
-    ) -> Result<BTreeSet<Claim>, EngineError> {
+    ) -> Result<BTreeSet<ClaimRowKey>, EngineError> {
         let found = self.follow_merges(Some(&self.restored), realm, id)?;
         Ok(found.map_or_else(BTreeSet::new, |(account, _)| claim_keys(&realm.value, &account)))
     }

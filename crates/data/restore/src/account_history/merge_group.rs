@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Restriction};
 
-use super::group_state::{GroupState, MemberState};
-use super::{Action, Claim, RestorePoint, Step, add_stricter_restrictions};
+use super::group_state::{MergeGroupState, MergeMemberState};
+use super::{Action, ClaimRowKey, RestorePoint, Step, add_stricter_restrictions};
 
 /// The recorded changes of an account, and of all accounts that later merges connect with it.
 pub(crate) struct MergeGroup(BTreeMap<AccountId, Vec<Step>>);
@@ -50,7 +50,7 @@ impl MergeGroup {
 
     /// The step that removed an identifier from an account of this group, unless one of the
     /// `holders` got the identifier back. Steps that the operator has not spared take precedence.
-    pub(crate) fn identifier_removal_step(&self, claim: &Claim, holders: &[AccountId]) -> Option<&Step> {
+    pub(crate) fn identifier_removal_step(&self, claim: &ClaimRowKey, holders: &[AccountId]) -> Option<&Step> {
         let last = |with_spared: bool| {
             let all = self
                 .0
@@ -75,8 +75,8 @@ impl MergeGroup {
     pub(crate) fn initial_state(
         &self,
         restored: impl Fn(&AccountId) -> Result<Vec<Restriction>, EngineError>,
-    ) -> Result<GroupState, EngineError> {
-        let mut first = GroupState::default();
+    ) -> Result<MergeGroupState, EngineError> {
+        let mut first = MergeGroupState::default();
         for (id, steps) in &self.0 {
             // If the account's first merge or unmerge is an unmerge, the account was already merged
             // in the restored state.
@@ -86,7 +86,7 @@ impl MergeGroup {
                 _ => None,
             });
             let restrictions = restored(id)?;
-            let one = MemberState {
+            let one = MergeMemberState {
                 brought: restrictions.clone(),
                 restrictions,
                 merge: merge.flatten(),
@@ -100,17 +100,17 @@ impl MergeGroup {
     /// `starts` has the log entry that each successor was restored to. `follow` applies one step.
     pub(crate) fn final_state(
         &self,
-        first: &GroupState,
+        first: &MergeGroupState,
         starts: &[Option<RestorePoint>],
-        follow: fn(&mut GroupState, &AccountId, &Step),
-    ) -> GroupState {
+        follow: fn(&mut MergeGroupState, &AccountId, &Step),
+    ) -> MergeGroupState {
         let all = self
             .0
             .iter()
             .flat_map(|(id, own)| own.iter().map(move |step| (id, step)));
         let mut steps = Vec::from_iter(all);
         steps.sort_by_key(|(_, step)| step.number);
-        let at = |starts_by_log: &[GroupState], log: usize, index: u64| {
+        let at = |starts_by_log: &[MergeGroupState], log: usize, index: u64| {
             let mut state = starts_by_log[log].clone();
             for (id, step) in steps
                 .iter()
@@ -128,7 +128,7 @@ impl MergeGroup {
             };
             for (id, step) in &steps {
                 if step.log <= replaced && matches!(step.action, Action::Unmerge(_)) {
-                    next.undo_merge_up_to(id, step.number);
+                    next.undo_merge_unless_after_step(id, step.number);
                 }
             }
             next.inherit_restrictions(&at(&starts_by_log, replaced, u64::MAX));
@@ -143,13 +143,13 @@ impl MergeGroup {
         &self,
         id: &AccountId,
         real: &[Restriction],
-        first: &GroupState,
+        first: &MergeGroupState,
         starts: &[Option<RestorePoint>],
     ) -> Vec<Restriction> {
         let spared = || self.steps().filter(|step| step.is_spared);
         let has_spared_merge = spared().any(|step| matches!(step.action, Action::Merge(_)));
         let is_mistake = |one: &Restriction| {
-            let mut set = spared().filter_map(|step| step.restriction_set_by_step(&one.code));
+            let mut set = spared().filter_map(|step| step.imposed_restriction(&one.code));
             has_spared_merge || set.any(|set| (set.expire_time, &set.actor) == (one.expire_time, &one.actor))
         };
         // The recorded steps may be incomplete, for example after a gap in the log. So keep each
@@ -157,7 +157,7 @@ impl MergeGroup {
         let mut all = Vec::from_iter(real.iter().filter(|one| !is_mistake(one)).cloned());
         if spared().next().is_some() {
             let mut replayed = self
-                .final_state(first, starts, GroupState::apply_unless_spared)
+                .final_state(first, starts, MergeGroupState::apply_unless_spared)
                 .restrictions(id);
             replayed
                 .retain(|one| has_spared_merge || spared().any(|step| step.changes_restriction(&one.code)));

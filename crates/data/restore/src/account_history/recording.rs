@@ -11,7 +11,7 @@ use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::{
-    AccountHistory, AccountNotes, Action, Author, Claim, SharedRealm, has_same_secret,
+    AccountHistory, AccountNotes, Action, Author, ClaimRowKey, SharedRealm, has_same_secret,
     is_secret_still_accepted, recovery_code_use_times,
 };
 use crate::log_reader::RowSink;
@@ -229,7 +229,7 @@ impl AccountHistory {
         realm: &SharedRealm,
         id: &AccountId,
         writes: &AccountWrites,
-        claims: &BTreeSet<Claim>,
+        claims: &BTreeSet<ClaimRowKey>,
     ) -> Result<(), EngineError> {
         let changes = writes.events_changing("identifiers");
         let changes = Vec::from_iter(changes.filter(|(event, _)| event.kind != ChangeKind::Created));
@@ -259,7 +259,7 @@ impl AccountHistory {
         Ok(())
     }
 
-    fn repeats_restored_merge(
+    fn is_merge_already_in_restored_state(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -305,7 +305,7 @@ impl AccountHistory {
 
     /// Updates [`AccountNotes::unmoved`]: the credentials that the cluster whose log is being read
     /// lacks because it never had the merge that moved them.
-    fn note_credentials_of_missed_merges(
+    fn note_credentials_left_by_unapplied_merges(
         &self,
         realm: &SharedRealm,
         id: &AccountId,
@@ -313,7 +313,7 @@ impl AccountHistory {
         let mut parts = BTreeMap::new();
         for step in self.steps(&realm.value, id)? {
             if let Action::Absorb(part) = &step.action {
-                *parts.entry(part.clone()).or_insert(false) |= self.is_in_current_history(&step);
+                *parts.entry(part.clone()).or_insert(false) |= self.is_in_history_being_read(&step);
             }
         }
         if parts.is_empty() {
@@ -357,13 +357,13 @@ impl AccountHistory {
         };
         // Ignore a deleted row that revokes nothing: either a realm's purge deleted it, or a
         // successor cluster repeated a merge that the restored state already has.
-        if row.is_empty() && (writes.events.is_empty() || self.repeats_restored_merge(realm, id, writes)?) {
+        if row.is_empty() && (writes.events.is_empty() || self.is_merge_already_in_restored_state(realm, id, writes)?) {
             return Ok(());
         }
         self.note_credentials_unknown_to_successor(realm, id)?;
         let is_first = self.log > 0 && self.notes(&realm.value, id)?.written_in != self.log;
         if is_first || writes.has_merge() {
-            self.note_credentials_of_missed_merges(realm, id)?;
+            self.note_credentials_left_by_unapplied_merges(realm, id)?;
         }
         if is_first && !writes.has_merge() {
             self.update_notes(&realm.value, id, |notes| notes.written_in = self.log)?;

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use holdfast_storage::engine::EngineError;
 use holdfast_types::{Account, Millis, Realm, Restriction};
 
-use super::{AccountHistory, Action, Author, SharedRealm, covers_restriction};
+use super::{AccountHistory, Action, Author, SharedRealm, has_restriction_at_least_as_long};
 
 /// The restrictions of one account before and after one log entry.
 pub(super) struct RestrictionDiff<'d> {
@@ -50,10 +50,10 @@ impl AccountHistory {
             has_merge,
         };
         let mut guessed = None;
-        if !self.has_all_start_records() {
+        if !self.knows_all_initial_restrictions() {
             guessed = self.guess_initial_restrictions(realm, &account.id)?;
         } else if let Some(start) = self.initial_restrictions(&realm.value, &account.id)? {
-            diff.diff_with_start_record(start)?;
+            diff.diff_against_initial_restrictions(start)?;
         }
         let after = &account.restrictions;
         diff.old
@@ -69,7 +69,7 @@ impl RestrictionDiff<'_> {
     /// Uses `start`, the restrictions that a successor cluster began with, as the previous
     /// restrictions. A restriction that the successor's restore re-applied is recorded as a step
     /// without an author.
-    fn diff_with_start_record(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
+    fn diff_against_initial_restrictions(&mut self, start: Vec<Restriction>) -> Result<(), EngineError> {
         for reapplied in self.changed_restrictions().filter(|one| start.contains(one)) {
             self.add_step(&reapplied.code, Some(reapplied), false, Vec::new())?;
         }
@@ -80,8 +80,8 @@ impl RestrictionDiff<'_> {
     fn record_restriction_changes(&self) -> Result<(), EngineError> {
         for (new, own_authors) in self.newly_set_restrictions() {
             match own_authors.is_empty() {
-                true => self.record_restriction_set(new, self.authors.to_vec())?,
-                false => self.record_restriction_set(new, own_authors)?,
+                true => self.record_restriction_imposed(new, self.authors.to_vec())?,
+                false => self.record_restriction_imposed(new, own_authors)?,
             }
         }
         match self.has_merge {
@@ -116,13 +116,13 @@ impl RestrictionDiff<'_> {
         in_force.map(|one| one.code.clone()).filter(is_gone).collect()
     }
 
-    pub(super) fn record_restriction_set(
+    pub(super) fn record_restriction_imposed(
         &self,
         new: &Restriction,
         authors: Vec<Author>,
     ) -> Result<(), EngineError> {
         let mut replaced = self.old.iter().filter(|one| one.code == new.code);
-        let is_shorter = replaced.any(|one| !covers_restriction(&self.account.restrictions, one));
+        let is_shorter = replaced.any(|one| !has_restriction_at_least_as_long(&self.account.restrictions, one));
         self.add_step(&new.code, Some(new), is_shorter, authors)
     }
 

@@ -9,7 +9,7 @@ use holdfast_storage::schema::account;
 use holdfast_types::{AccountId, Family, Millis, Realm, Restriction};
 use serde::{Deserialize, Serialize};
 
-use super::identifiers::Claim;
+use super::identifiers::ClaimRowKey;
 use super::{AccountHistory, Author, RestorePoint};
 use crate::support::damaged_row_error;
 
@@ -31,8 +31,8 @@ pub(crate) enum Action {
         is_of_merge: bool,
     },
     ChangeIdentifiers {
-        removed: Vec<Claim>,
-        added: Vec<Claim>,
+        removed: Vec<ClaimRowKey>,
+        added: Vec<ClaimRowKey>,
     },
     /// Merges the account into this survivor.
     Merge(AccountId),
@@ -83,7 +83,7 @@ impl Step {
     }
 
     /// Whether this step adds the identifier or removes it. `None`: it does neither.
-    pub(crate) fn adds_identifier(&self, claim: &Claim) -> Option<bool> {
+    pub(crate) fn adds_identifier(&self, claim: &ClaimRowKey) -> Option<bool> {
         match &self.action {
             Action::ChangeIdentifiers { added, .. } if added.contains(claim) => Some(true),
             Action::ChangeIdentifiers { removed, .. } if removed.contains(claim) => Some(false),
@@ -92,7 +92,7 @@ impl Step {
     }
 
     /// The restriction with this code, if this step has set it.
-    pub(crate) fn restriction_set_by_step(&self, wanted: &str) -> Option<&Restriction> {
+    pub(crate) fn imposed_restriction(&self, wanted: &str) -> Option<&Restriction> {
         match &self.action {
             Action::Restrict { code, after, .. } if code == wanted => after.as_ref(),
             _ => None,
@@ -130,7 +130,7 @@ impl AccountHistory {
     }
 
     /// Whether a step is part of the history of the cluster whose log is being read.
-    pub(super) fn is_in_current_history(&self, step: &Step) -> bool {
+    pub(super) fn is_in_history_being_read(&self, step: &Step) -> bool {
         let now = RestorePoint {
             log: self.log,
             index: u64::MAX,

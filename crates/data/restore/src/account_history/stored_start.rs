@@ -1,5 +1,5 @@
-//! Reads and writes *start records*. A start record has the restrictions that the accounts of a
-//! successor cluster had right after its restore.
+//! Reads and writes *initial restrictions records*. An initial restrictions record has the
+//! restrictions that the accounts of a successor cluster had right after its restore.
 //!
 //! A restore with `--replace` stores them for every account that a later log entry has changed, and
 //! for every account in the start of a replaced successor. All other accounts keep the restrictions
@@ -9,7 +9,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_backup::{BackupError, StartWriter};
+use holdfast_backup::{BackupError, InitialRestrictionsWriter};
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::account;
 use holdfast_types::{AccountId, Family, Realm, Restriction};
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::{AccountHistory, Action, SharedRealm, Step};
 use crate::support::damaged_row_error;
 
-/// An entry of [`holdfast_backup::StartRecord`], as JSON.
+/// An entry of [`holdfast_backup::InitialRestrictionsRecord`], as JSON.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(untagged)]
 enum StartEntry {
@@ -54,9 +54,9 @@ impl AccountHistory {
         })
     }
 
-    /// Adds an entry from the start record of the successor whose log has the number `log`. The
-    /// records of earlier successors must be added first.
-    pub(crate) fn add_start_record_entry(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
+    /// Adds an entry from the initial restrictions record of the successor whose log has the number
+    /// `log`. The records of earlier successors must be added first.
+    pub(crate) fn load_initial_restrictions_entry(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
         let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged_row_error)? {
             StartEntry::Account { key, restrictions } => (key, restrictions),
             StartEntry::OpenEnd { open_end } => {
@@ -71,8 +71,9 @@ impl AccountHistory {
         self.put(Family::Audit, key.into(), json.into())
     }
 
-    /// Notes that a cluster's archived log ends at `index`. This invalidates the start record of
-    /// each successor whose restore saw only a shorter, possibly incomplete version of that log.
+    /// Notes that a cluster's archived log ends at `index`. This invalidates the initial
+    /// restrictions record of each successor whose restore saw only a shorter, possibly incomplete
+    /// version of that log.
     pub(crate) fn note_log_end(&mut self, cluster_id: &str, index: u64) {
         for (log, (cluster, seen)) in &self.open_ends {
             if cluster == cluster_id && index > *seen {
@@ -81,13 +82,15 @@ impl AccountHistory {
         }
     }
 
-    /// Whether all successors up to the one whose log is being read have a start record.
-    pub(super) fn has_all_start_records(&self) -> bool {
+    /// Whether all successors up to the one whose log is being read have an initial restrictions
+    /// record.
+    pub(super) fn knows_all_initial_restrictions(&self) -> bool {
         self.log <= self.stored_starts
     }
 
-    /// The restrictions that an account began with in a successor cluster, according to the start
-    /// record. `None` if none are recorded, or a later log entry has changed them.
+    /// The restrictions that an account began with in a successor cluster, according to the
+    /// initial restrictions record. `None` if none are recorded, or a later log entry has changed
+    /// them.
     pub(super) fn initial_restrictions(
         &self,
         realm: &Realm,
@@ -102,13 +105,14 @@ impl AccountHistory {
         Ok((!steps.iter().any(is_written)).then_some(restrictions))
     }
 
-    /// Writes the start record of the new cluster: the restrictions that its accounts have in
-    /// `view`. `open_end`, the end of a possibly incomplete log archive, becomes the first entry.
-    pub(crate) async fn write_start_record(
+    /// Writes the initial restrictions record of the new cluster: the restrictions that its
+    /// accounts have in `view`. `open_end`, the end of a possibly incomplete log archive, becomes
+    /// the first entry.
+    pub(crate) async fn write_initial_restrictions(
         &self,
         view: &Arc<dyn View>,
         open_end: Option<IncompleteLogEnd>,
-        writer: &mut StartWriter<'_>,
+        writer: &mut InitialRestrictionsWriter<'_>,
     ) -> Result<(), BackupError> {
         if let Some(open_end) = open_end {
             writer.add(StartEntry::OpenEnd { open_end }.encode()?).await?;
@@ -131,7 +135,7 @@ impl AccountHistory {
                 let Some(last) = keys.last() else { break };
                 after = Bound::Excluded(last.clone());
                 for key in keys {
-                    for entry in self.start_record_entries_for(view, &key)? {
+                    for entry in self.initial_restriction_entries_for(view, &key)? {
                         writer.add(entry.encode()?).await?;
                     }
                 }
@@ -140,9 +144,9 @@ impl AccountHistory {
         Ok(())
     }
 
-    /// The start record entries for the account with this key, and for the accounts that it is
-    /// merged into, which receive its restrictions.
-    fn start_record_entries_for(
+    /// The initial restrictions record's entries for the account with this key, and for the
+    /// accounts that it is merged into, which receive its restrictions.
+    fn initial_restriction_entries_for(
         &self,
         view: &Arc<dyn View>,
         key: &[u8],

@@ -11,7 +11,7 @@ use holdfast_backup::LedgerHistory;
 use holdfast_storage::schema::ledger::Entry;
 use holdfast_types::{CaseId, Erasure};
 
-use super::final_states::Subject;
+use super::final_states::ErasureSubject;
 
 /// The ledger entries that protect an account or realm from a purge, each as the writing cluster's
 /// history and the entry's number. The key is the case of a legal hold, or `None` for other
@@ -21,10 +21,10 @@ type PurgeProtections = BTreeMap<Option<CaseId>, (Arc<LedgerHistory>, u64)>;
 /// The ledger entries that purge a realm or its accounts, and those that protect them from a purge.
 #[derive(Default)]
 pub(super) struct ContestedPurges {
-    protections: BTreeMap<Subject, PurgeProtections>,
+    protections: BTreeMap<ErasureSubject, PurgeProtections>,
     /// For each account or realm, the histories of the clusters that purged it after the restored
     /// state.
-    purges: BTreeMap<Subject, Vec<Arc<LedgerHistory>>>,
+    purges: BTreeMap<ErasureSubject, Vec<Arc<LedgerHistory>>>,
 }
 
 impl ContestedPurges {
@@ -32,7 +32,7 @@ impl ContestedPurges {
     /// already has the entry.
     pub(super) fn apply_entry(
         &mut self,
-        subject: Subject,
+        subject: ErasureSubject,
         entry: &Entry,
         is_new: bool,
         history: &Arc<LedgerHistory>,
@@ -62,7 +62,7 @@ impl ContestedPurges {
 
     /// Whether `subject` was purged only by clusters that did not know of a ledger entry that
     /// protects one of `covered`. A legal hold on any account also protects the realm.
-    pub(super) fn is_contested(&self, subject: &Subject, covered: &[Subject]) -> bool {
+    pub(super) fn is_contested(&self, subject: &ErasureSubject, covered: &[ErasureSubject]) -> bool {
         let Some(purges) = self.purges.get(subject) else {
             return false;
         };

@@ -13,7 +13,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountState, Deletion, Erasure, RealmNumber};
 
-use super::final_states::{FinalStates, Subject, resource_name};
+use super::final_states::{FinalErasureStates, ErasureSubject, resource_name};
 use super::losses::has_personal_data;
 use super::unpurged_realms;
 
@@ -21,11 +21,11 @@ use super::unpurged_realms;
 pub(crate) struct Exemption {
     pub(crate) name: String,
     realm: RealmNumber,
-    subject: Subject,
+    subject: ErasureSubject,
     /// Whether the operator has excluded the account's merge, so that the account stays separate.
     is_separated: bool,
     /// The account that this one ends up merged into, or else `subject` itself.
-    person: Subject,
+    person: ErasureSubject,
     /// The pending deletion that `person` still gets from the ledger entries that were not
     /// excluded.
     deletion: Option<Deletion>,
@@ -33,16 +33,16 @@ pub(crate) struct Exemption {
 
 /// Each realm's erasure states as they would be if the operator had excluded nothing in the restore
 /// plan.
-pub(crate) struct StatesBeforeSparing(Vec<(RowView, FinalStates)>);
+pub(crate) struct ErasureStatesBeforeSparing(Vec<(RowView, FinalErasureStates)>);
 
-impl StatesBeforeSparing {
+impl ErasureStatesBeforeSparing {
     pub(crate) fn read(view: &Arc<dyn View>, later: &LaterErasures) -> Result<Self, EngineError> {
         let mut all = Vec::new();
         for realm in unpurged_realms(&**view)? {
-            let final_states = FinalStates::read(&**view, &realm.value, later, Vec::new())?;
+            let final_states = FinalErasureStates::read(&**view, &realm.value, later, Vec::new())?;
             all.push((RowView::new(view.clone(), realm), final_states));
         }
-        Ok(StatesBeforeSparing(all))
+        Ok(ErasureStatesBeforeSparing(all))
     }
 
     /// The accounts and realms that the operator's exclusions save: the remaining ledger entries in
@@ -50,10 +50,10 @@ impl StatesBeforeSparing {
     pub(crate) fn exemptions(self, amended: &LaterErasures) -> Result<Vec<Exemption>, EngineError> {
         let mut found = Vec::new();
         for (rows, before) in self.0 {
-            let after = FinalStates::read(rows.stored(), rows.realm(), amended, Vec::new())?;
+            let after = FinalErasureStates::read(rows.stored(), rows.realm(), amended, Vec::new())?;
             let still = erased_subjects(&after);
             for (subject, is_purged) in erased_subjects(&before) {
-                let person = subject.as_ref().map(|one| after.last_survivor(one).clone());
+                let person = subject.as_ref().map(|one| after.final_merge_survivor(one).clone());
                 if still.get(&subject) >= Some(&is_purged) || !has_personal_data(&rows, &after, &person)? {
                     continue;
                 }
@@ -79,7 +79,7 @@ impl StatesBeforeSparing {
 }
 
 /// All accounts and realms that end up purged or pending deletion. The value is `true` for a purge.
-fn erased_subjects(final_states: &FinalStates) -> BTreeMap<Subject, bool> {
+fn erased_subjects(final_states: &FinalErasureStates) -> BTreeMap<ErasureSubject, bool> {
     let mut all = BTreeMap::new();
     for (subject, final_state) in final_states
         .all

@@ -18,10 +18,10 @@ use super::contested_purges::ContestedPurges;
 use super::merges::Merges;
 
 /// What a ledger entry is about: an account, or the realm itself (`None`).
-pub(super) type Subject = Option<AccountId>;
+pub(super) type ErasureSubject = Option<AccountId>;
 
 /// The resource name of an account or realm, as operators write it.
-pub(super) fn resource_name(realm: &Realm, subject: &Subject) -> String {
+pub(super) fn resource_name(realm: &Realm, subject: &ErasureSubject) -> String {
     match subject {
         Some(account) => format!("realms/{}/accounts/{account}", realm.id),
         None => format!("realms/{}", realm.id),
@@ -29,7 +29,7 @@ pub(super) fn resource_name(realm: &Realm, subject: &Subject) -> String {
 }
 
 /// Parses the resource names that refer to this realm or its accounts, and ignores the others.
-pub(super) fn parse_subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Subject> {
+pub(super) fn parse_subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<ErasureSubject> {
     let own = resource_name(realm, &None);
     let subject = |name: &String| match name.strip_prefix(&own)? {
         "" => Some(None),
@@ -40,7 +40,7 @@ pub(super) fn parse_subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Sub
 
 /// What must change about an account or a realm.
 #[derive(Debug, Default)]
-pub(super) struct FinalState {
+pub(super) struct FinalErasureState {
     /// When the account or realm was purged.
     pub(super) purged: Option<Millis>,
     pub(super) change: Reinstatement,
@@ -56,7 +56,7 @@ pub(super) struct FinalState {
     pub(super) time: Millis,
 }
 
-impl FinalState {
+impl FinalErasureState {
     pub(super) fn is_erased(&self) -> bool {
         self.purged.is_some() || self.change.deletion.flatten().is_some()
     }
@@ -99,7 +99,7 @@ impl FinalState {
 }
 
 /// The account or realm whose final state an entry changes.
-fn subject_of(erasure: &Erasure) -> Option<Subject> {
+fn subject_of(erasure: &Erasure) -> Option<ErasureSubject> {
     match erasure {
         Erasure::Purged { account, .. } | Erasure::Held { account, .. } | Erasure::Lifted { account, .. } => {
             Some(Some(account.clone()))
@@ -115,8 +115,8 @@ fn subject_of(erasure: &Erasure) -> Option<Subject> {
 
 /// The final erasure states of a realm and its accounts.
 #[derive(Default)]
-pub(super) struct FinalStates {
-    pub(super) all: BTreeMap<Subject, FinalState>,
+pub(super) struct FinalErasureStates {
+    pub(super) all: BTreeMap<ErasureSubject, FinalErasureState>,
     /// The survivor of each account that ends up merged, unless related clusters disagree about the
     /// merge.
     pub(super) survivors: BTreeMap<AccountId, AccountId>,
@@ -135,23 +135,23 @@ pub(super) struct FinalStates {
     holds: BTreeMap<AccountId, BTreeMap<CaseId, Entry>>,
 }
 
-impl FinalStates {
+impl FinalErasureStates {
     /// Computes the final state of each account or realm that a later ledger entry is about, and of
     /// those in `others`.
     pub(super) fn read(
         view: &dyn View,
         realm: &Realm,
         later: &LaterErasures,
-        others: Vec<Subject>,
+        others: Vec<ErasureSubject>,
     ) -> Result<Self, EngineError> {
         let new: Vec<&Entry> = later.entries.iter().filter(|entry| entry.is_of(realm)).collect();
         let subjects = new
             .iter()
             .filter_map(|entry| subject_of(&entry.erasure))
             .chain(others);
-        let mut final_states = FinalStates {
-            all: subjects.map(|subject| (subject, FinalState::default())).collect(),
-            ..FinalStates::default()
+        let mut final_states = FinalErasureStates {
+            all: subjects.map(|subject| (subject, FinalErasureState::default())).collect(),
+            ..FinalErasureStates::default()
         };
         if new.is_empty() && final_states.all.is_empty() {
             return Ok(final_states);
@@ -162,7 +162,7 @@ impl FinalStates {
                 .merges
                 .disputed
                 .iter()
-                .map(|one| (Some(one.clone()), FinalState::default())),
+                .map(|one| (Some(one.clone()), FinalErasureState::default())),
         );
         let mut waiting = new.iter().peekable();
         for stored in ledger::raw_entries_after(view, 0) {
@@ -186,7 +186,7 @@ impl FinalStates {
             .keys()
             .filter(|_| !planted!("merge-not-followed"))
         {
-            let last = final_states.last_survivor(merged).clone();
+            let last = final_states.final_merge_survivor(merged).clone();
             final_states.parts.entry(last).or_default().push(merged.clone());
         }
         Ok(final_states)
@@ -209,7 +209,7 @@ impl FinalStates {
 
     fn apply_to_subject(
         &mut self,
-        subject: Subject,
+        subject: ErasureSubject,
         entry: &Entry,
         is_new: bool,
         history: &Arc<LedgerHistory>,
@@ -235,10 +235,10 @@ impl FinalStates {
             Erasure::Deleted { .. } | Erasure::Undeleted(_) | Erasure::Spared(_)
         );
         covered.retain(|part| {
-            self.merges.disputed.contains(part) && !(is_about_deletion && self.has_own_erasure(part, account))
+            self.merges.disputed.contains(part) && !(is_about_deletion && self.is_erased_directly(part, account))
         });
         match &entry.erasure {
-            Erasure::Held { case, .. } if self.merges.disputed_accounts(account).next().is_some() => {
+            Erasure::Held { case, .. } if self.merges.accounts_with_disputed_merge_into(account).next().is_some() => {
                 self.holds
                     .entry(account.clone())
                     .or_default()
@@ -291,7 +291,7 @@ impl FinalStates {
     /// Whether the merged account `part` was erased directly, so that no ledger entry about
     /// `survivor` may undo that. A deletion with the survivor's request time does not count: an
     /// earlier restore copied it from the survivor.
-    fn has_own_erasure(&self, part: &AccountId, survivor: &AccountId) -> bool {
+    fn is_erased_directly(&self, part: &AccountId, survivor: &AccountId) -> bool {
         self.requests
             .get(part)
             .is_some_and(|own| own.is_none() || Some(own) != self.requests.get(survivor))
@@ -299,10 +299,10 @@ impl FinalStates {
 
     fn accounts_sharing_erasure(&self, survivor: &AccountId) -> Vec<AccountId> {
         let shares = |part: &&AccountId| {
-            self.shared.get(*part) == Some(survivor) && !self.has_own_erasure(part, survivor)
+            self.shared.get(*part) == Some(survivor) && !self.is_erased_directly(part, survivor)
         };
         self.merges
-            .disputed_accounts(survivor)
+            .accounts_with_disputed_merge_into(survivor)
             .filter(shares)
             .cloned()
             .collect()
@@ -351,7 +351,7 @@ impl FinalStates {
 
     /// Cancels the erasure of an account or realm as of `now`, and of the merged accounts that
     /// inherit that erasure.
-    pub(super) fn spare(&mut self, subject: Subject, now: Millis) {
+    pub(super) fn spare(&mut self, subject: ErasureSubject, now: Millis) {
         let parts = subject
             .as_ref()
             .map(|account| self.accounts_sharing_erasure(account));
@@ -362,14 +362,14 @@ impl FinalStates {
         }
     }
 
-    pub(super) fn account_states(&self) -> impl Iterator<Item = (&AccountId, &FinalState)> {
+    pub(super) fn account_states(&self) -> impl Iterator<Item = (&AccountId, &FinalErasureState)> {
         self.all
             .iter()
             .filter_map(|(subject, final_state)| Some((subject.as_ref()?, final_state)))
     }
 
     /// The last survivor of an account's merges, or the account itself.
-    pub(super) fn last_survivor<'f>(&'f self, account: &'f AccountId) -> &'f AccountId {
+    pub(super) fn final_merge_survivor<'f>(&'f self, account: &'f AccountId) -> &'f AccountId {
         let chain = std::iter::successors(Some(account), |one| self.survivors.get(*one));
         // Imported merges may form a cycle.
         chain.take(self.survivors.len() + 1).last().unwrap_or(account)
@@ -397,7 +397,7 @@ impl FinalStates {
 
     /// The deletion and legal hold changes to apply to each account that is not purged, with their
     /// times. A survivor's deletion and holds also cover the accounts that were merged into it.
-    pub(super) fn changes_to_apply(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
+    pub(super) fn deletion_and_hold_changes(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
         let kept = || {
             self.account_states()
                 .filter(|(_, final_state)| final_state.purged.is_none())

@@ -11,7 +11,7 @@ use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::{RowView, merge};
 use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId};
 
-use super::final_states::{FinalStates, Subject, parse_subjects, resource_name};
+use super::final_states::{FinalErasureStates, ErasureSubject, parse_subjects, resource_name};
 use super::{ErasureReplay, due_purges, unpurged_realms};
 
 /// A later erasure of an account or a realm that the restored state still has.
@@ -42,7 +42,7 @@ pub fn losses(
             .flatten()
             .map(Some);
         let others = accounts.chain(realm.value.deletion.map(|_| None));
-        let final_states = FinalStates::read(&**view, &realm.value, later, others.collect())?;
+        let final_states = FinalErasureStates::read(&**view, &realm.value, later, others.collect())?;
         let rows = RowView::new(view.clone(), realm.clone());
         for subject in final_states.all.keys() {
             losses.extend(
@@ -56,8 +56,8 @@ pub fn losses(
 
 fn erasure_to_reapply(
     rows: &RowView,
-    final_states: &FinalStates,
-    subject: &Subject,
+    final_states: &FinalErasureStates,
+    subject: &ErasureSubject,
 ) -> Result<Option<ErasureToReapply>, EngineError> {
     let Some(final_state) = final_states.all.get(subject) else {
         return Ok(None);
@@ -82,8 +82,8 @@ fn erasure_to_reapply(
 /// `true` for a realm.
 pub(super) fn has_personal_data(
     rows: &RowView,
-    final_states: &FinalStates,
-    subject: &Subject,
+    final_states: &FinalErasureStates,
+    subject: &ErasureSubject,
 ) -> Result<bool, EngineError> {
     for account in subject
         .iter()
@@ -102,7 +102,7 @@ pub(super) fn has_personal_data(
 /// undone.
 fn has_irreversible_merge(
     rows: &RowView,
-    final_states: &FinalStates,
+    final_states: &FinalErasureStates,
     account: &AccountId,
 ) -> Result<bool, EngineError> {
     let Some(stored) = rows.account_header(account)?.and_then(|row| row.value.merge) else {
@@ -133,10 +133,10 @@ fn has_irreversible_merge(
 /// operator must spare them.
 fn conflicting_erasures(
     rows: &RowView,
-    final_states: &FinalStates,
+    final_states: &FinalErasureStates,
     later: &LaterErasures,
-) -> Result<BTreeMap<Subject, &'static str>, EngineError> {
-    const CONTESTED_HINT: &str = "was spared, undeleted or held in one cluster, and purged by another that may not have \
+) -> Result<BTreeMap<ErasureSubject, &'static str>, EngineError> {
+    const CONTESTED_PURGE_HINT: &str = "was spared, undeleted or held in one cluster, and purged by another that may not have \
                              known that; spare it, and purge it in the new cluster if that was asked for";
     const FINAL_MERGE_HINT: &str = "was separated from its survivor in another cluster, but that merge is final in this state; \
                          restore an earlier point in time, or spare it, and remove that person's credentials and data from \
@@ -157,7 +157,7 @@ fn conflicting_erasures(
             covered.push(Some(account));
         }
         if final_states.contested_purges.is_contested(subject, &covered) {
-            found.insert(subject.clone(), CONTESTED_HINT);
+            found.insert(subject.clone(), CONTESTED_PURGE_HINT);
         }
     }
     for entry in &later.entries {
@@ -182,7 +182,7 @@ impl ErasureReplay<'_> {
         &self,
         view: &Arc<dyn View>,
     ) -> Result<BTreeMap<String, &'static str>, EngineError> {
-        const ABSENT_HINT: &str = "does not exist at the restored point in time; check the name, and choose a time before the purge";
+        const NOT_FOUND_HINT: &str = "does not exist at the restored point in time; check the name, and choose a time before the purge";
         const NOT_ERASED_HINT: &str =
             "is not deleted, and the ledger has no purge of it after the restored point in time";
         const MERGED_HINT: &str = "was merged; name the survivor of the merge";
@@ -190,7 +190,7 @@ impl ErasureReplay<'_> {
         let mut wrong: BTreeMap<_, _> = self
             .spared
             .iter()
-            .map(|name| (name.clone(), ABSENT_HINT))
+            .map(|name| (name.clone(), NOT_FOUND_HINT))
             .collect();
         for realm in unpurged_realms(&**view)? {
             let spared = parse_subjects(&realm.value, self.spared);
@@ -198,7 +198,7 @@ impl ErasureReplay<'_> {
                 continue;
             }
             let final_states =
-                FinalStates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
+                FinalErasureStates::read(&**view, &realm.value, self.later, [&spared[..], &[None]].concat())?;
             let rows = RowView::new(view.clone(), realm.clone());
             let loses_realm =
                 !spared.contains(&None) && erasure_to_reapply(&rows, &final_states, &None)?.is_some();

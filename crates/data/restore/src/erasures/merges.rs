@@ -28,9 +28,9 @@ struct MergeEvent {
 }
 
 impl MergeEvent {
-    fn applies_in(&self, history: &LedgerHistory) -> bool {
-        history.has(&self.history, self.number)
-            || (self.survivor.is_none() && history.knows(&self.history, self.number))
+    fn is_effective_in_history(&self, history: &LedgerHistory) -> bool {
+        history.has_entry_in_own_past(&self.history, self.number)
+            || (self.survivor.is_none() && history.has_seen_entry(&self.history, self.number))
     }
 }
 
@@ -94,7 +94,7 @@ impl Merges {
                 let parts = merges
                     .accounts_merged_into(history, account, entry.stamp)
                     .into_iter();
-                found.extend(parts.filter(|part| merges.is_merge_skipped(part, history, entry.stamp, later)));
+                found.extend(parts.filter(|part| merges.is_merge_skipped_by_earlier_restore(part, history, entry.stamp, later)));
                 merges.disputed.extend(found.into_iter().filter(|_| !is_earlier));
             }
             if let (Erasure::MergeUndone(account), false) = (&entry.erasure, is_earlier) {
@@ -152,7 +152,7 @@ impl Merges {
             let newest_first = self.events.get_mut(merged).into_iter().flatten().rev();
             for merge in newest_first.take_while(|one| one.survivor.is_some()) {
                 let is_concerned = merged == account || merge.survivor.as_ref() == Some(account);
-                if is_concerned && merge.survivor != there && !merge.history.knows(history, entry.number) {
+                if is_concerned && merge.survivor != there && !merge.history.has_seen_entry(history, entry.number) {
                     merge.disputes.push((history.clone(), entry.number));
                     found.extend((!merge.is_earlier).then(|| merged.clone()));
                 }
@@ -163,7 +163,7 @@ impl Merges {
 
     /// Whether `account` is merged in `history`, but not in the restored state, because an earlier
     /// restore read the merge from the ledger without re-applying it.
-    fn is_merge_skipped(
+    fn is_merge_skipped_by_earlier_restore(
         &self,
         account: &AccountId,
         history: &LedgerHistory,
@@ -187,11 +187,11 @@ impl Merges {
             .events
             .get(account)?
             .iter()
-            .rfind(|one| one.stamp <= at && one.applies_in(history))?;
+            .rfind(|one| one.stamp <= at && one.is_effective_in_history(history))?;
         let is_separated = last
             .disputes
             .iter()
-            .any(|(of, number)| history.knows(of, *number));
+            .any(|(of, number)| history.has_seen_entry(of, *number));
         (last.survivor.is_some() && !is_separated).then_some(last)
     }
 
@@ -226,12 +226,12 @@ impl Merges {
         // A merge from before the ledger began has no entry.
         let merge = events.iter().rfind(is_merge);
         let mut since = events.iter().rev().take_while(|one| !is_merge(one));
-        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.applies_in(&one.history)))
+        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.is_effective_in_history(&one.history)))
     }
 
     /// The accounts that any cluster has merged into `account`, and whose merge related clusters
     /// disagree about.
-    pub(super) fn disputed_accounts(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
+    pub(super) fn accounts_with_disputed_merge_into(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
         self.ever_merged
             .get(account)
             .into_iter()

@@ -15,8 +15,8 @@ use holdfast_types::{
     Realm, Refusal, wildcard_key_id,
 };
 
-use super::final_states::FinalStates;
-use super::{CALLER, ErasureReplay, ReappliedErasures, ReplayFailure};
+use super::final_states::FinalErasureStates;
+use super::{RESTORE_CALLER_NAME, ErasureReplay, ReappliedErasures, ReplayFailure};
 
 /// One change to an account or to the realm.
 pub(super) enum Edit {
@@ -59,7 +59,7 @@ impl<'r> RealmWriter<'r> {
     /// other people.
     pub(super) async fn undo_merges(
         mut self,
-        final_states: &mut FinalStates,
+        final_states: &mut FinalErasureStates,
         repeated: &mut ReappliedErasures,
     ) -> Result<(), ReplayFailure> {
         let mut concerned = final_states.merges.disputed.clone();
@@ -123,7 +123,7 @@ impl<'r> RealmWriter<'r> {
     /// erased.
     fn require_both_or_neither_erased(
         &self,
-        final_states: &FinalStates,
+        final_states: &FinalErasureStates,
         merged: AccountId,
         survivor: AccountId,
     ) -> Result<(), ReplayFailure> {
@@ -153,7 +153,7 @@ impl<'r> RealmWriter<'r> {
 
     /// Reads the legal holds that merge survivors have in the restored state, because these holds
     /// also cover the accounts that were merged into them later.
-    fn read_survivor_legal_holds(&self, final_states: &mut FinalStates) -> Result<(), ReplayFailure> {
+    fn read_survivor_legal_holds(&self, final_states: &mut FinalErasureStates) -> Result<(), ReplayFailure> {
         let survivors: BTreeSet<&AccountId> = final_states.survivors.values().collect();
         for (subject, final_state) in &mut final_states.all {
             if let Some(account) = subject.as_ref().filter(|account| survivors.contains(account))
@@ -287,7 +287,7 @@ impl<'r> RealmWriter<'r> {
         let (rows, realm, log_clock) = (self.rows(), &self.realm.value, self.state.state().stamp.millis());
         let request = Request {
             realm: realm.number,
-            caller: Caller::new(CALLER),
+            caller: Caller::new(RESTORE_CALLER_NAME),
             actor: Actor::default(),
             request_id: None,
             account: account.clone(),

@@ -42,7 +42,7 @@ impl LaterChanges<'_> {
             }
             let (index, fork) = mark.map_or((0, self.since), |mark| (mark.index, Millis(mark.fork_ms)));
             let mut log = LogReader::for_related_cluster(kin, id.clone(), index, fork);
-            has_news |= log.list_files().await?;
+            has_news |= log.list_unread_files().await?;
             if is_named && !log.is_archived {
                 log.problems
                     .push("it has no archived log, so its changes are not listed".into());

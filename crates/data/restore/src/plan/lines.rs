@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, StateScope};
+use holdfast_backup::{BackupError, AvailableState};
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use holdfast_storage::schema::account;
 use holdfast_storage::schema::ledger::Entry;
@@ -16,11 +16,11 @@ use crate::later_changes::LaterChanges;
 use crate::options::RestoreHost;
 use crate::preflight::Preflight;
 use crate::report::Changes;
-use crate::sparing::{LedgerEvent, PlanLine, erasure_lines, lifecycle_event, resource_name};
+use crate::sparing::{LedgerEvent, PlanLine, erasure_plan_lines, lifecycle_event, resource_name};
 use crate::support::damaged_row_error;
 
 /// The key of an account has this many bytes before its id.
-const KEY_PREFIX_BYTES: usize = 8;
+const ACCOUNT_KEY_PREFIX_BYTES: usize = 8;
 
 impl Preflight<'_> {
     /// Calls `take` with each line, except those of restrictions that have expired by `now`.
@@ -31,11 +31,11 @@ impl Preflight<'_> {
         now: Millis,
         mut take: impl FnMut(PlanLine) -> Result<(), BackupError>,
     ) -> Result<Changes, BackupError> {
-        let then = Box::pin(self.metadata.at_target_time(&self.origin, &self.kin)).await?;
-        let later = self.read_ledgers(StateScope::Meta, &then.meta).await?;
+        let then = Box::pin(self.metadata.replayed_to_target_time(&self.origin, &self.kin)).await?;
+        let later = self.read_ledgers(AvailableState::Meta, &then.meta).await?;
         let mut later_changes = LaterChanges::after(self, (Arc::new(then.meta), then.state, then.position));
         if then.log_end.is_some() {
-            later_changes = later_changes.mark_inexact();
+            later_changes = later_changes.with_possibly_unapplied_entries();
         }
         Box::pin(later_changes.read_new_files(host)).await?;
         let mut coverage = later_changes.log_coverage().await?;
@@ -63,7 +63,7 @@ impl Preflight<'_> {
             }
         }
         for (name, events) in of_realms {
-            let mut lines = erasure_lines(&name, events, &[]).into_iter();
+            let mut lines = erasure_plan_lines(&name, events, &[]).into_iter();
             lines.try_for_each(|(line, _)| take(line))?;
         }
         let view = history.view();
@@ -136,21 +136,21 @@ fn plan_lines_for_row(
 ) -> Result<Vec<PlanLine>, EngineError> {
     let id_len = key
         .iter()
-        .skip(KEY_PREFIX_BYTES)
+        .skip(ACCOUNT_KEY_PREFIX_BYTES)
         .take_while(|byte| **byte != b'/')
         .count();
-    let owner = &key[..KEY_PREFIX_BYTES + id_len];
+    let owner = &key[..ACCOUNT_KEY_PREFIX_BYTES + id_len];
     let account = account::decode_key(owner)?;
     let Some(realm) = history.realms.get(&account.realm) else {
         return Ok(Vec::new());
     };
-    if history.is_new_account(owner)? {
+    if history.is_absent_from_restored_state(owner)? {
         return Ok(Vec::new());
     }
     let name = resource_name(&realm.value, Some(&account.id));
     if family == Family::Due {
         let events = serde_json::from_slice(value).map_err(damaged_row_error)?;
-        let lines = erasure_lines(&name, events, &history.steps(&realm.value, &account.id)?);
+        let lines = erasure_plan_lines(&name, events, &history.steps(&realm.value, &account.id)?);
         return Ok(lines.into_iter().map(|(line, _)| line).collect());
     }
     let step = Step::decode(value)?;

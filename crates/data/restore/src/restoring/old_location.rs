@@ -13,7 +13,7 @@ use crate::preflight::Preflight;
 impl Preflight<'_> {
     /// Completes the ledger and the log archive in the old cluster's backup location. `view` and
     /// `state` are the old cluster's, before any change is re-applied.
-    pub(super) async fn complete_old_backup_location(
+    pub(super) async fn complete_old_ledger_and_log_archive(
         &self,
         view: &dyn View,
         state: &State,
@@ -24,7 +24,7 @@ impl Preflight<'_> {
             return Ok(());
         };
         let ledger = Ledger::new(&home, id);
-        if let Err(error) = ledger.complete(view, state.stamp.millis(), keys).await {
+        if let Err(error) = ledger.append_uncopied_entries(view, state.stamp.millis(), keys).await {
             host.note(format!(
                 "warning: the ledger of cluster {id} lacks its last erasures, so restores to its earlier points in time will \
                  report a gap: {error}"

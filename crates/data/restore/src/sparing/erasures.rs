@@ -9,12 +9,12 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
 use holdfast_types::{AccountId, Erasure, Millis};
 
-use super::{ExemptedChanges, PlanLine, UNDELETED, resource_name};
+use super::{ExemptedChanges, PlanLine, UNDELETED_EVENT_NAME, resource_name};
 use crate::account_history::{AccountHistory, Action, Step};
-use crate::erasures::{Exemption, StatesBeforeSparing, losses};
+use crate::erasures::{Exemption, ErasureStatesBeforeSparing, losses};
 
-const DELETED: &str = "deleted";
-const PURGED: &str = "purged";
+const DELETED_EVENT_NAME: &str = "deleted";
+const PURGED_EVENT_NAME: &str = "purged";
 
 /// A ledger entry as the plan shows it: the word for the change, and its time.
 pub(crate) type LedgerEvent = (String, Millis);
@@ -23,18 +23,18 @@ pub(crate) type LedgerEvent = (String, Millis);
 /// word that the restore plan uses for that change.
 pub(crate) fn lifecycle_event(erasure: &Erasure) -> Option<(Option<&AccountId>, &'static str)> {
     match erasure {
-        Erasure::Deleted { account, .. } => Some((account.as_ref(), DELETED)),
-        Erasure::Undeleted(account) => Some((account.as_ref(), UNDELETED)),
+        Erasure::Deleted { account, .. } => Some((account.as_ref(), DELETED_EVENT_NAME)),
+        Erasure::Undeleted(account) => Some((account.as_ref(), UNDELETED_EVENT_NAME)),
         Erasure::Spared(account) => Some((account.as_ref(), "kept")),
-        Erasure::Purged { account, .. } => Some((Some(account), PURGED)),
-        Erasure::RealmPurged => Some((None, PURGED)),
+        Erasure::Purged { account, .. } => Some((Some(account), PURGED_EVENT_NAME)),
+        Erasure::RealmPurged => Some((None, PURGED_EVENT_NAME)),
         _ => None,
     }
 }
 
 /// Builds the plan lines for the ledger entries about one account or realm, oldest first. Each line
 /// comes with the positions of its entries in `events`.
-pub(crate) fn erasure_lines(
+pub(crate) fn erasure_plan_lines(
     name: &str,
     events: Vec<LedgerEvent>,
     steps: &[Step],
@@ -44,8 +44,8 @@ pub(crate) fn erasure_lines(
     let mut lines: Vec<(PlanLine, Vec<usize>)> = Vec::new();
     for (at, (what, time)) in events {
         let is_it = |step: &&Step| match step.action {
-            Action::Erase => [DELETED, PURGED].contains(&what.as_str()),
-            Action::Undelete => what == UNDELETED,
+            Action::Erase => [DELETED_EVENT_NAME, PURGED_EVENT_NAME].contains(&what.as_str()),
+            Action::Undelete => what == UNDELETED_EVENT_NAME,
             _ => false,
         };
         let own = steps
@@ -60,7 +60,7 @@ pub(crate) fn erasure_lines(
             // A purge at the end of a grace period shares the line of its deletion, which the
             // operator may have marked already.
             Some((last, positions))
-                if what == PURGED && last.what == DELETED && (authors.is_empty() || last.time == time) =>
+                if what == PURGED_EVENT_NAME && last.what == DELETED_EVENT_NAME && (authors.is_empty() || last.time == time) =>
             {
                 last.what = what;
                 positions.push(at);
@@ -95,7 +95,7 @@ impl ExemptedChanges {
         if self.is_empty() {
             return Ok(Default::default());
         }
-        let unspared = StatesBeforeSparing::read(view, later)?;
+        let unspared = ErasureStatesBeforeSparing::read(view, later)?;
         let (mut dropped, mut kept) = (BTreeSet::new(), Vec::new());
         for realm in realm::all(&**view) {
             let rows = RowView::new(view.clone(), Arc::new(realm?));
@@ -115,7 +115,7 @@ impl ExemptedChanges {
             }
             for (id, (positions, events)) in subjects {
                 let name = resource_name(rows.realm(), id);
-                let lines = erasure_lines(&name, events, &steps(id)?);
+                let lines = erasure_plan_lines(&name, events, &steps(id)?);
                 match self.spared_entry_positions(&rows, id, &lines)? {
                     Some(spared) => dropped.extend(spared.into_iter().map(|at| positions[at])),
                     None => kept.push(name),
@@ -154,11 +154,11 @@ impl ExemptedChanges {
             // An earlier purge that is not spared counts too, because the ID may have been given to
             // another person since.
             (Some((last, _)), _) => {
-                last.what == DELETED || before.iter().any(|(line, _)| line.what == PURGED)
+                last.what == DELETED_EVENT_NAME || before.iter().any(|(line, _)| line.what == PURGED_EVENT_NAME)
             }
             // This purge was automatic and has no author. By excluding it, the operator means the
             // deletion that led to it.
-            (None, [(only, _)]) if only.what == PURGED && only.authors.is_empty() => false,
+            (None, [(only, _)]) if only.what == PURGED_EVENT_NAME && only.authors.is_empty() => false,
             (None, _) => match id {
                 Some(id) => rows
                     .account_header(id)?

@@ -10,7 +10,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::blame::JobChangeTracker;
-use crate::survey::{Event, WantedRows};
+use crate::survey::{Event, BackupRowsToRead};
 use crate::ties::RevertDependencies;
 use crate::timeline::Entry;
 use crate::{Change, Edit, Field, Job, atomic_groups};
@@ -72,7 +72,7 @@ impl Log {
             kind: ChangeKind::Updated,
             account: AccountId::new(format!("a{account}")).unwrap(),
             revision: time.0,
-            fields: vec![BALANCE.group()],
+            fields: vec![BALANCE.name_in_change_events()],
             identifier_kinds: Vec::new(),
             actor: Actor {
                 actor: actor.into(),
@@ -108,7 +108,7 @@ impl Log {
             ..Job::default()
         };
         let requests = Vec::from_iter((1..self.0.len()).map(|index| self.entries(index)));
-        let (mut ties, mut wanted) = (RevertDependencies::default(), WantedRows::default());
+        let (mut ties, mut wanted) = (RevertDependencies::default(), BackupRowsToRead::default());
         for request in &requests {
             let events = Vec::from_iter(request.iter().map(|(_, entry)| entry.events[0].clone()));
             ties.record_atomic_requests((&realm, &job), &events, &[], &mut wanted)

@@ -41,9 +41,9 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         builder = builder.with_config(key, value);
     }
     Ok(Clients {
-        client: settings.client(builder.with_config(Key::CredentialType, kind).build())?,
+        client: settings.client_from_build_result(builder.with_config(Key::CredentialType, kind).build())?,
         basic_client: None,
-        versions: settings.versioning_or(Versioning::Reported),
+        versions: settings.assumed_versioning(Versioning::Reported),
         credentials_hint: "",
     })
 }

@@ -32,10 +32,10 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         builder = builder.with_config(key, value);
     }
     Ok(Clients {
-        client: settings.client(builder.build())?,
+        client: settings.client_from_build_result(builder.build())?,
         basic_client: None,
         // Responses cannot reveal versioning: Google always reports an object generation.
-        versions: settings.versioning_or(Versioning::RuledOut),
+        versions: settings.assumed_versioning(Versioning::RuledOut),
         credentials_hint: "",
     })
 }

@@ -48,8 +48,8 @@ pub(super) fn connect(url: &str, settings: &Settings<'_>) -> Result<Clients, Str
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
     Ok(Clients {
-        client: settings.client(builder.build())?,
-        basic_client: Some(settings.client(basic.build())?),
+        client: settings.client_from_build_result(builder.build())?,
+        basic_client: Some(settings.client_from_build_result(basic.build())?),
         versions: Versioning::Reported,
         credentials_hint: match uses_machine_role {
             true => {
