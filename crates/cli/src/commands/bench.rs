@@ -49,7 +49,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
     let clients = (0..bench.connections)
         .map(|_| global.client())
         .collect::<Result<Vec<_>, _>>()?;
-    let store = Holdfast::new(clients, &global.realm, global.call());
+    let store = Holdfast::new(clients, &global.realm, global.call_options());
     let visible = is_visible(global.output, bench.no_progress);
     let bar = BenchProgressBar::new(visible);
     let show = |progress: Progress| bar.show(progress);
@@ -74,7 +74,7 @@ pub(crate) async fn run(bench: &Bench, global: &Global) -> Result<(), Failure> {
 }
 
 fn print_preparation_result(format: Format, prepared: Prepared) -> Result<(), Failure> {
-    output::result(format, &to_json(&prepared)?, || {
+    output::print_result(format, &to_json(&prepared)?, || {
         format!(
             "{} {} ready after {:.1} s ({:.0}/s)",
             thousands(prepared.prepared),
@@ -86,7 +86,7 @@ fn print_preparation_result(format: Format, prepared: Prepared) -> Result<(), Fa
 }
 
 fn print_measurement(format: Format, measurement: &Measurement) -> Result<(), Failure> {
-    output::result(format, &to_json(measurement)?, || measurement.table())
+    output::print_result(format, &to_json(measurement)?, || measurement.table())
 }
 
 fn to_json(result: &impl serde::Serialize) -> Result<serde_json::Value, Failure> {

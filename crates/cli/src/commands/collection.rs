@@ -141,7 +141,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
     };
     let config = realm.config.unwrap_or_default();
     let document = serde_json::json!({ "collections": rules::to_json(&config)["collections"] });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         if config.collections.is_empty() {
             return "the realm has no collections".to_owned();
         }
@@ -162,7 +162,7 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "SESSIONS",
             "EVICTS",
         ];
-        output::table(&head, config.collections.iter().map(collection_row).collect())
+        output::format_table(&head, config.collections.iter().map(collection_row).collect())
     })
 }
 

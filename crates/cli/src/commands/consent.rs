@@ -7,7 +7,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::{account_id, time_text};
 use serde_json::{Value, json};
 
-use crate::terminal::args::{ChangeArgs, Freshness, Global, not_empty, token_text};
+use crate::terminal::args::{ChangeArgs, Freshness, Global, not_empty, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -83,19 +83,19 @@ impl Decision {
             text_version: self.text_version.clone().unwrap_or_default(),
             source: self.source.clone().unwrap_or_default(),
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
         };
-        let response = global.client()?.record_consent(request, &global.call()).await?;
+        let response = global.client()?.record_consent(request, &global.call_options()).await?;
         let document = json!({
             "purpose": self.purpose,
             "decision": decision_name(decision),
             "revision": response.revision,
-            "consistency_token": token_text(&response.consistency_token),
+            "consistency_token": consistency_token_text(&response.consistency_token),
         });
         let decided = decision_name(decision).to_lowercase();
         let done = format!("the consent of {} to {} is {decided}", self.account, self.purpose);
-        output::result(global.output, &document, || done.clone())
-            .map_err(|failure| failure.after_success(done))
+        output::print_result(global.output, &document, || done.clone())
+            .map_err(|failure| failure.after_successful_change(done))
     }
 }
 
@@ -105,11 +105,11 @@ impl List {
             name: global.account_name(&self.account),
             consistency: self.freshness.consistency()?,
         };
-        let list = global.client()?.list_consents(request, &global.call()).await?;
+        let list = global.client()?.list_consents(request, &global.call_options()).await?;
         let document = json!({
             "records": list.records.iter().map(record_json).collect::<Value>(),
             "granted_purposes": list.granted_purposes,
-            "consistency_token": token_text(&list.consistency_token),
+            "consistency_token": consistency_token_text(&list.consistency_token),
         });
         let row = |record: &v1::ConsentRecord| {
             vec![
@@ -121,12 +121,12 @@ impl List {
                 account_id(&record.merged_account),
             ]
         };
-        output::result(global.output, &document, || {
+        output::print_result(global.output, &document, || {
             if list.records.is_empty() {
                 return "the account has no decisions".to_owned();
             }
             let head = ["TIME", "PURPOSE", "DECISION", "TEXT", "SOURCE", "MERGED ACCOUNT"];
-            let table = output::table(&head, list.records.iter().map(row).collect());
+            let table = output::format_table(&head, list.records.iter().map(row).collect());
             match list.granted_purposes.join(", ").as_str() {
                 "" => format!("{table}\n\nconsents to nothing now"),
                 purposes => format!("{table}\n\nconsents now to: {purposes}"),
@@ -144,7 +144,7 @@ impl Key {
         };
         let found = global
             .client()?
-            .batch_get_purpose_keys(request, &global.call())
+            .batch_get_purpose_keys(request, &global.call_options())
             .await?;
         let missing: Vec<String> = found
             .not_found_names
@@ -174,10 +174,10 @@ impl Key {
             let document = json!({
                 "keys": found.keys.iter().map(to_json).collect::<Value>(),
                 "not_found": missing,
-                "consistency_token": token_text(&found.consistency_token),
+                "consistency_token": consistency_token_text(&found.consistency_token),
             });
-            output::result(global.output, &document, || {
-                output::table(
+            output::print_result(global.output, &document, || {
+                output::format_table(
                     &["ACCOUNT", "KEY ID", "KEY", "USE"],
                     found.keys.iter().map(row).collect(),
                 )

@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
-use crate::terminal::args::{AuditArgs, Freshness, Global, token_text};
+use crate::terminal::args::{AuditArgs, Freshness, Global, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -45,12 +45,12 @@ pub(crate) async fn run(command: &Consumer, global: &Global) -> Result<(), Failu
         Consumer::List(freshness) => {
             let consistency = freshness.consistency()?;
             let request = v1::ListConsumersRequest { parent, consistency };
-            let list = client.list_consumers(request, &global.call()).await?;
+            let list = client.list_consumers(request, &global.call_options()).await?;
             let document = json!({
                 "consumers": list.consumers.iter().map(to_json).collect::<Value>(),
-                "consistency_token": token_text(&list.consistency_token),
+                "consistency_token": consistency_token_text(&list.consistency_token),
             });
-            output::result(global.output, &document, || consumers_table(&list.consumers))
+            output::print_result(global.output, &document, || consumers_table(&list.consumers))
         }
         Consumer::Register(Register { name }) => {
             let request = v1::AcknowledgeChangesRequest {
@@ -58,28 +58,28 @@ pub(crate) async fn run(command: &Consumer, global: &Global) -> Result<(), Failu
                 consumer: name.clone(),
                 cursor: Default::default(),
             };
-            let response = client.acknowledge_changes(request, &global.call()).await?;
+            let response = client.acknowledge_changes(request, &global.call_options()).await?;
             let consumer = response.consumer.unwrap_or_default();
-            let token = token_text(&response.consistency_token);
+            let token = consistency_token_text(&response.consistency_token);
             let document = json!({ "consumer": to_json(&consumer), "consistency_token": token });
-            output::result(global.output, &document, || consumers_table(&[consumer]))
+            output::print_result(global.output, &document, || consumers_table(&[consumer]))
         }
         Consumer::Remove(Remove { name, why }) => {
             let request = v1::DeleteConsumerRequest {
                 parent,
                 consumer: name.clone(),
-                context: why.context(),
+                context: why.request_context(),
             };
-            let response = client.delete_consumer(request, &global.call()).await?;
+            let response = client.delete_consumer(request, &global.call_options()).await?;
             if !response.existed {
                 return Err(Failure::new(
                     Exit::NotFound,
                     format!("the realm has no consumer {name}"),
                 ));
             }
-            let token = token_text(&response.consistency_token);
+            let token = consistency_token_text(&response.consistency_token);
             let document = json!({ "removed": name, "consistency_token": token });
-            output::result(global.output, &document, || {
+            output::print_result(global.output, &document, || {
                 format!("removed the consumer {name}")
             })
         }
@@ -110,5 +110,5 @@ fn consumers_table(consumers: &[v1::Consumer]) -> String {
         ]
     };
     let head = ["NAME", "REGISTERED", "HAS STORED UP TO", "CALLER"];
-    output::table(&head, consumers.iter().map(row).collect())
+    output::format_table(&head, consumers.iter().map(row).collect())
 }

@@ -82,7 +82,7 @@ fn run_until_signal(
         Err(LocalError::Interrupted) => return Ok(()),
         ready => ready.map_err(to_failure)?,
     }
-    introduction::print(cluster, program, demo.data_dir.is_some(), format)?;
+    introduction::print_introduction(cluster, program, demo.data_dir.is_some(), format)?;
     supervisor.supervise_nodes()
 }
 

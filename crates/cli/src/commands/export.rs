@@ -27,7 +27,7 @@ use serde_json::{Value, json};
 use self::target::{StagedFile, Target};
 use self::writer::ThreadedWriter;
 use crate::commands::realm::rules;
-use crate::terminal::args::{AuditArgs, Freshness, Global, token_text};
+use crate::terminal::args::{AuditArgs, Freshness, Global, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::fields::Fields;
 use crate::terminal::progress::{Progress, is_visible, thousands};
@@ -148,7 +148,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             states: states.into_iter().map(Into::into).collect(),
             consistency: export.freshness.consistency()?,
             read_mask: export.read_mask(),
-            context: export.why.context(),
+            context: export.why.request_context(),
             include_secrets: export.credentials,
         },
         to_stdout,
@@ -187,7 +187,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
         "accounts": exported.accounts,
         "position": exported.position,
     });
-    crate::terminal::output::result(global.output, &document, || {
+    crate::terminal::output::print_result(global.output, &document, || {
         format!(
             "{} {} in {}, position in {}",
             thousands(exported.accounts),
@@ -196,7 +196,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
             position_file_path(path).display()
         )
     })
-    .map_err(|failure| failure.after_success("the export is complete"))?;
+    .map_err(|failure| failure.after_successful_change("the export is complete"))?;
     exported.require_no_omitted_values()
 }
 
@@ -289,7 +289,7 @@ impl ExportSummary {
 
 impl ExportJob<'_> {
     async fn open_export_stream(&self) -> Result<holdfast_client::Export, Failure> {
-        let options = self.global.call();
+        let options = self.global.call_options();
         let export = self
             .client
             .export_accounts(self.request.clone(), &options)
@@ -405,7 +405,7 @@ fn position_json(header: &v1::ExportHeader) -> Value {
         .map(|shard| json!({ "shard": shard.shard, "epoch": shard.epoch, "log_index": shard.log_index }))
         .collect();
     let mut position =
-        json!({ "shards": shards, "consistency_token": token_text(&header.consistency_token) });
+        json!({ "shards": shards, "consistency_token": consistency_token_text(&header.consistency_token) });
     if let Some(realm) = &header.realm
         && let Some(config) = &realm.config
     {

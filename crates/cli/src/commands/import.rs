@@ -29,7 +29,7 @@ use holdfast_import::{EditArgs, Input, InputOptions, Mode, Report, SavedProgress
 use holdfast_types::{RequestId, counted};
 use parking_lot::Mutex;
 
-use self::barring::AccountBlocker;
+use self::barring::RejectedAccountBlocker;
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
@@ -99,7 +99,7 @@ pub(crate) struct Import {
 }
 
 impl Import {
-    fn read_options(&self) -> InputOptions {
+    fn input_options(&self) -> InputOptions {
         InputOptions {
             file: self.file.clone(),
             encoding: self.encoding,
@@ -119,14 +119,14 @@ impl Import {
             parent,
             self.mode,
             self.restore,
-            self.why.context(),
+            self.why.request_context(),
             realm,
         )?)
     }
 
     fn import_options(&self, global: &Global, import_id: RequestId) -> ImportOptions {
         let mut options = ImportOptions::new(global.realm_name(), import_id, self.mode.into());
-        options.context = self.why.context();
+        options.context = self.why.request_context();
         options.window = self.window;
         if let Some(timeout) = global.timeout {
             options.patience = timeout;
@@ -159,7 +159,7 @@ impl Import {
             }
             note!("warning: {}", failure.message);
         }
-        require_no_rejects(rejected, &self.read_options())
+        require_no_rejects(rejected, &self.input_options())
     }
 }
 
@@ -195,8 +195,8 @@ pub(super) fn hint_for_rejects(reading: &InputOptions) -> Option<String> {
 fn print_summary(report: &mut Report, format: Format, again: bool) -> Result<u64, Failure> {
     report
         .finish(again, |summary, done| {
-            output::result(format, &summary.document, || summary.text.clone())
-                .map_err(|failure| failure.after_success(done))
+            output::print_result(format, &summary.document, || summary.text.clone())
+                .map_err(|failure| failure.after_successful_change(done))
         })
         .map(|summary| summary.rejected)
 }
@@ -226,7 +226,7 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
         true => realm::fetch_realm(import.mode, &client, global).await?,
         false => None,
     };
-    let mut input = Input::open(import.read_options(), realm)?;
+    let mut input = Input::open(import.input_options(), realm)?;
     input.survey(Vec::new(), &|text| note!("{text}"), &|_| {})?;
     let origin = input.origin.clone();
     if import.dry_run {
@@ -256,7 +256,7 @@ pub(crate) async fn run(import: &Import, global: &Global) -> Result<(), Failure>
         note!("import {import_id}; to resume it, run the same command again{again}");
     }
     if is_file {
-        rules::reconcile_rules(&client, global, &import.file, import.restore).await?;
+        rules::compare_or_restore_realm_rules(&client, global, &import.file, import.restore).await?;
     } else if import.restore && matches!(input.origin, Origin::Holdfast) {
         rules::warn_rules_not_restored(global);
     }
@@ -296,8 +296,8 @@ async fn send_accounts(
     let open = move || input.records(|meanings| shown.lock().set_column_meanings(meanings, is_human));
     let items = lines::items(open, wanted, report.clone(), resume_after.clone());
     let options = import.import_options(global, import_id);
-    let barring = AccountBlocker::new(client.clone(), options.clone(), generation);
-    let items = items.inspect(barring.item_tracker());
+    let barring = RejectedAccountBlocker::new(client.clone(), options.clone(), generation);
+    let items = items.inspect(barring.sent_item_recorder());
     let is_recorded = recorded.is_some();
     let mut events = client.import_accounts(options, items).mirroring(generation);
     if import.restore {

@@ -84,7 +84,7 @@ pub(crate) async fn run(command: &Key, global: &Global) -> Result<(), Failure> {
         Key::GiveUpSecrets(give_up) => give_up.run(global).await,
         Key::Status => {
             let status = privacy::fetch_privacy_status(&global.client()?, global).await?;
-            output::result(global.output, &status_json(&status), || status_text(&status))
+            output::print_result(global.output, &status_json(&status), || status_text(&status))
         }
     }
 }
@@ -104,10 +104,10 @@ impl Create {
         let version = made.map_err(|error| Failure::usage(error.to_string()))?;
         let file = self.file.display().to_string();
         let document = json!({ "file": file, "root_key": version });
-        output::result(global.output, &document, || {
+        output::print_result(global.output, &document, || {
             format!("{file} has {version}\n{next}")
         })
-        .map_err(|failure| failure.after_success("the key was written"))
+        .map_err(|failure| failure.after_successful_change("the key was written"))
     }
 }
 
@@ -118,18 +118,18 @@ impl Rotate {
             root_only: self.root_only,
             root_key_lost: self.root_key_lost,
             receipt_key: self.receipt_key,
-            context: self.why.context(),
+            context: self.why.request_context(),
         };
         if self.receipt_key {
             require_receipt_rotation_support(&privacy::fetch_privacy_status(&client, global).await?)?;
         }
         let generation = client
-            .rotate_keys(request, &with_kms_timeout(global).call())
+            .rotate_keys(request, &with_kms_timeout(global).call_options())
             .await?
             .generation;
         if self.no_wait {
             let document = json!({ "generation": generation, "done": false });
-            return output::result(global.output, &document, || {
+            return output::print_result(global.output, &document, || {
                 format!("the rotation to generation {generation} has begun; `holdfast key status` follows it")
             });
         }
@@ -140,8 +140,8 @@ impl Rotate {
         .await?;
         let mut document = status_json(&status);
         document["done"] = true.into();
-        output::result(global.output, &document, || status_text(&status))
-            .map_err(|failure| failure.after_success("the keys were rotated"))
+        output::print_result(global.output, &document, || status_text(&status))
+            .map_err(|failure| failure.after_successful_change("the keys were rotated"))
     }
 }
 
@@ -150,10 +150,10 @@ impl GiveUpSecrets {
         let client = global.client()?;
         let request = v1::GiveUpSecretsRequest {
             lost_root_key: self.lost_root_key.clone(),
-            context: self.why.context(),
+            context: self.why.request_context(),
         };
         let generation = client
-            .give_up_secrets(request, &with_kms_timeout(global).call())
+            .give_up_secrets(request, &with_kms_timeout(global).call_options())
             .await?
             .generation;
         let hint = "the cluster goes on; `holdfast key status` follows it";
@@ -166,11 +166,11 @@ impl GiveUpSecrets {
             };
             let is_open = status.members.iter().all(has_keys);
             rotation_progress(status, generation)
-                .or_else(|| (!is_open).then(|| member_lines(status, generation)))
+                .or_else(|| (!is_open).then(|| member_key_generation_lines(status, generation)))
         };
         let status = privacy::poll_until_done(&client, global, hint, waiting).await?;
-        output::result(global.output, &status_json(&status), || status_text(&status))
-            .map_err(|failure| failure.after_success("the secrets were given up"))
+        output::print_result(global.output, &status_json(&status), || status_text(&status))
+            .map_err(|failure| failure.after_successful_change("the secrets were given up"))
     }
 }
 
@@ -201,13 +201,13 @@ fn rotation_progress(status: &PrivacyStatus, generation: u64) -> Option<Vec<Stri
     match keys.state() {
         v1::KeyState::Sealed if keys.generation >= generation => None,
         v1::KeyState::Resealing | v1::KeyState::GivingUp if keys.generation >= generation => {
-            Some(vec![state_text(&keys)])
+            Some(vec![key_state_text(&keys)])
         }
-        _ => Some(member_lines(status, generation)),
+        _ => Some(member_key_generation_lines(status, generation)),
     }
 }
 
-fn member_lines(status: &PrivacyStatus, generation: u64) -> Vec<String> {
+fn member_key_generation_lines(status: &PrivacyStatus, generation: u64) -> Vec<String> {
     privacy::member_lines(status, |node| match node.key_problem.as_str() {
         "" if node.key_generation >= generation => format!("has opened generation {generation}"),
         "" => format!("has not opened generation {generation} yet"),
@@ -215,7 +215,7 @@ fn member_lines(status: &PrivacyStatus, generation: u64) -> Vec<String> {
     })
 }
 
-fn state_text(keys: &v1::KeyStatus) -> String {
+fn key_state_text(keys: &v1::KeyStatus) -> String {
     match keys.state() {
         v1::KeyState::None => {
             "not sealed: that needs [root_key] on all nodes, and a final upgrade".to_owned()
@@ -223,7 +223,7 @@ fn state_text(keys: &v1::KeyStatus) -> String {
         v1::KeyState::Proposed => "new keys wait until all members have opened them".to_owned(),
         v1::KeyState::Resealing => format!(
             "sealing older rows: {}",
-            privacy::coarse_percent(keys.resealed_ratio)
+            privacy::rounded_percent_text(keys.resealed_ratio)
         ),
         v1::KeyState::Sealed => "all secrets are sealed".to_owned(),
         v1::KeyState::GivingUp => "deleting the secrets of the lost root key".to_owned(),
@@ -239,10 +239,10 @@ fn status_text(status: &PrivacyStatus) -> String {
     };
     let (generation, members) = match keys.generation {
         0 => Default::default(),
-        generation => (generation.to_string(), member_lines(status, generation)),
+        generation => (generation.to_string(), member_key_generation_lines(status, generation)),
     };
-    output::fields(&[
-        ("state", state_text(&keys)),
+    output::format_fields(&[
+        ("state", key_state_text(&keys)),
         ("generation", generation),
         (
             "data keys",

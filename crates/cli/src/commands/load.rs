@@ -11,7 +11,7 @@ use holdfast_formats::text::{self, NamedEncoding};
 use holdfast_import::{InputOptions, Mode, SourceFormatArgs};
 
 pub(super) use self::new_node::NewNode;
-use self::progress::MessagePrinter;
+use self::progress::ReportMessagePrinter;
 use super::export::position_file_path;
 use super::import::{hint_for_rejects, require_no_rejects};
 use crate::terminal::args::Global;
@@ -105,7 +105,7 @@ pub(crate) async fn run(load: &Load, global: &Global) -> Result<(), Failure> {
         holdfast_load::from_file(
             &order,
             &read,
-            Box::new(MessagePrinter(order.observer.clone())),
+            Box::new(ReportMessagePrinter(order.observer.clone())),
             is_human,
         )
     });

@@ -130,19 +130,19 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
         &command.settings,
         global.client()?,
         global.realm_name(),
-        global.call(),
+        global.call_options(),
         notify,
     )?;
     let format = global.output;
     match &command.step {
         MoveStep::Check => {
             let checked = with_progress(global, async |progress| moving.check(progress).await).await?;
-            output::result(format, &json!(checked), || show::check_report_text(&checked))?;
+            output::print_result(format, &json!(checked), || show::check_report_text(&checked))?;
             require_no_problems(checked.findings.is_empty() && checked.obstacles.is_empty())
         }
         MoveStep::Setup => {
             let sql = moving.setup().await?;
-            output::result(format, &json!({ "sql": sql }), || sql.clone())
+            output::print_result(format, &json!({ "sql": sql }), || sql.clone())
         }
         MoveStep::Load { node, confirm } => {
             let confirm = confirm.clone().unwrap_or_default();
@@ -160,16 +160,16 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
             }
         }
         MoveStep::Status { metrics: true } => {
-            output::line(&show::prometheus_metrics(&moving.status().await?))
+            output::print_line(&show::prometheus_metrics(&moving.status().await?))
         }
         MoveStep::Status { metrics: false } => {
             let status = moving.status().await?;
-            output::result(format, &json!(status), || show::status_report_text(&status))
+            output::print_result(format, &json!(status), || show::status_report_text(&status))
         }
         MoveStep::Verify { repair } => {
             let verified =
                 with_progress(global, async |progress| moving.verify(*repair, progress).await).await?;
-            output::result(format, &json!(verified), || {
+            output::print_result(format, &json!(verified), || {
                 show::verification_report_text(&verified)
             })?;
             require_no_problems(verified.open_problems == 0)
@@ -180,15 +180,15 @@ pub(crate) async fn run(command: &MoveUsers, global: &Global) -> Result<(), Fail
         } => show::print_cutover(format, "the source", moving.back(accept).await?),
         MoveStep::Back { lost_cluster, .. } => {
             let forced = moving.force_rollback(lost_cluster.as_deref()).await?;
-            output::result(format, &json!(forced), || show::forced_rollback_report(&forced))
+            output::print_result(format, &json!(forced), || show::forced_rollback_report(&forced))
         }
         MoveStep::Settle { id, keep } => {
             show::print_settle_result(format, moving.resolve_conflict(id, (*keep).into()).await?)
         }
         MoveStep::Finish { abandon, accept } => {
             moving.finish(*abandon, accept).await?;
-            output::result(format, &json!({ "abandoned": abandon }), || {
-                show::finish_message(*abandon).to_owned()
+            output::print_result(format, &json!({ "abandoned": abandon }), || {
+                show::move_finished_message(*abandon).to_owned()
             })
         }
     }

@@ -72,8 +72,8 @@ pub(crate) async fn run(command: &Purpose, global: &Global) -> Result<(), Failur
         true => vec![name.clone(), "-".to_owned()],
         false => vec![name.clone(), purpose.callers.join(",")],
     };
-    output::result(global.output, &document, || match config.purposes.is_empty() {
+    output::print_result(global.output, &document, || match config.purposes.is_empty() {
         true => "the realm has no purposes".to_owned(),
-        false => output::table(&["NAME", "CALLERS"], config.purposes.iter().map(row).collect()),
+        false => output::format_table(&["NAME", "CALLERS"], config.purposes.iter().map(row).collect()),
     })
 }

@@ -12,7 +12,7 @@ pub(crate) const SESSION_STAMP_NOTE: &str = "a new session stamp ends the sessio
 pub(crate) const CODES_STILL_VALID_NOTE: &str =
     "not reached: one-time codes that were already sent; a new password ends those of its account";
 /// The note about what a restriction does not block, printed when one is added.
-pub(crate) const RESTRICTION_LIMITS_NOTE: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
+pub(crate) const NOT_BLOCKED_BY_RESTRICTION_NOTE: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
     collections can work again after the restriction; `holdfast account end-sessions` names those";
 
 /// The account or realm whose sessions a command ends.

@@ -11,7 +11,7 @@ use holdfast_keys::note::{self, NOTE_BYTES_MAX, NoteError};
 use serde_json::json;
 
 use crate::commands::cluster::privacy;
-use crate::terminal::args::{Freshness, Global, not_empty, token_text};
+use crate::terminal::args::{Freshness, Global, not_empty, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -76,7 +76,7 @@ impl Get {
         };
         let receipt = global
             .client()?
-            .get_erasure_receipt(request, &global.call())
+            .get_erasure_receipt(request, &global.call_options())
             .await?;
         let document = json!({
             "note": receipt.note,
@@ -85,9 +85,9 @@ impl Get {
             "is_final": receipt.is_final,
             "acknowledged_consumers": receipt.acknowledged_consumers,
             "pending_consumers": receipt.pending_consumers,
-            "consistency_token": token_text(&receipt.consistency_token),
+            "consistency_token": consistency_token_text(&receipt.consistency_token),
         });
-        output::result(global.output, &document, || receipt.note)
+        output::print_result(global.output, &document, || receipt.note)
     }
 }
 
@@ -105,7 +105,7 @@ async fn print_verifier_keys(all: bool, global: &Global) -> Result<(), Failure> 
         );
     }
     let document = json!({ "verifier_key": key, "earlier_verifier_keys": earlier });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let earlier = earlier.into_iter().rev().filter(|_| all);
         [key].into_iter().chain(earlier).collect::<Vec<_>>().join("\n")
     })
@@ -143,9 +143,9 @@ impl Verify {
         // for a file name.
         let key = match Path::new(&self.key) {
             path if !path.is_file() && self.key.contains('+') => self.key.clone(),
-            path => String::from_utf8_lossy(&read_bounded(path)?).replace('\u{feff}', ""),
+            path => String::from_utf8_lossy(&read_size_limited_file(path)?).replace('\u{feff}', ""),
         };
-        let receipt = read_bounded(&self.file)?;
+        let receipt = read_size_limited_file(&self.file)?;
         let text = verify_with_any_key(&receipt, &key).map_err(|error| {
             let (subject, hint) = match error {
                 NoteError::BadKey(_) => {
@@ -161,7 +161,7 @@ impl Verify {
             Failure::usage(format!("{} {subject}: {error}", self.file.display())).hint(hint)
         })?;
         let document = json!({ "valid": true, "text": text });
-        output::result(global.output, &document, || {
+        output::print_result(global.output, &document, || {
             format!("{text}\nThe signature is valid.")
         })
     }
@@ -169,7 +169,7 @@ impl Verify {
 
 /// Reads a file up to the maximum size of a receipt plus one byte, so that an oversized file is
 /// detected and refused.
-fn read_bounded(path: &Path) -> Result<Vec<u8>, Failure> {
+fn read_size_limited_file(path: &Path) -> Result<Vec<u8>, Failure> {
     let failed = |error: std::io::Error| Failure::io(path.display(), &error);
     let source: Box<dyn Read> = match files::is_stdin(path) {
         true => Box::new(std::io::stdin()),

@@ -97,11 +97,11 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
     let order = restoring
         .options(config, &survivor.cluster_id.to_string())
         .await?;
-    let (report, mut document) = (report_text(&survivor), report_json(&survivor));
+    let (report, mut document) = (survivor_report_text(&survivor), survivor_report_json(&survivor));
     if !restoring.is_plan_only() && !is_member_loss_confirmed(recover, &survivor, &report).await? {
         document["created"] = json!(false);
-        return output::result(global.output, &document, || {
-            format!("{report}\nnothing was changed; {}", confirmation_hint(&survivor))
+        return output::print_result(global.output, &document, || {
+            format!("{report}\nnothing was changed; {}", member_loss_confirmation_hint(&survivor))
         });
     }
     let keys = read_keys(&recover.key_file, recover.allow_unencrypted)?;
@@ -141,7 +141,7 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
     document["cluster_id"] = json!(order.new.cluster_id.to_string());
     document["node_id"] = json!(order.new.node_id);
     told.add_json_fields_to(&mut document);
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!(
             "{report}\n{}\nthe new cluster is in {}\nstart its node: holdfast serve --config {}",
             told.text,
@@ -149,11 +149,11 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
             recover.config.display()
         )
     })
-    .map_err(|failure| failure.after_success("the new cluster was created"))
+    .map_err(|failure| failure.after_successful_change("the new cluster was created"))
 }
 
 /// The report about the surviving node, as JSON.
-fn report_json(survivor: &Survivor) -> Value {
+fn survivor_report_json(survivor: &Survivor) -> Value {
     json!({
         "old_cluster_id": survivor.cluster_id.to_string(),
         "old_node_id": survivor.node_id,
@@ -161,7 +161,7 @@ fn report_json(survivor: &Survivor) -> Value {
         "log_term": survivor.last_log.term,
         "log_index": survivor.last_log.index,
         "log_time": time_text(timestamp(survivor.log_time)),
-        "missing_entries_min": missing_entry_count(survivor),
+        "missing_entries_min": missing_committed_entry_count(survivor),
     })
 }
 
@@ -179,7 +179,7 @@ async fn is_member_loss_confirmed(
         return Ok(named == others);
     }
     let why = format!("--lost must name exactly the other members, so nothing was changed\n{report}");
-    Err(Failure::new(Exit::Conflict, why).hint(confirmation_hint(survivor)))
+    Err(Failure::new(Exit::Conflict, why).hint(member_loss_confirmation_hint(survivor)))
 }
 
 /// Refuses if another member may still run.
@@ -197,7 +197,7 @@ pub(super) async fn require_other_members_stopped(survivor: &Survivor) -> Result
 }
 
 /// The hint that says how to confirm that the other members are lost.
-fn confirmation_hint(survivor: &Survivor) -> String {
+fn member_loss_confirmation_hint(survivor: &Survivor) -> String {
     let others: BTreeSet<u64> = survivor.others.iter().map(|member| member.id).collect();
     let list: Vec<String> = others.iter().map(u64::to_string).collect();
     format!(
@@ -218,13 +218,13 @@ async fn listening_address(member: &FormerMember) -> Option<&str> {
 }
 
 /// The number of log entries that are known to be committed, but that the surviving node lacks.
-fn missing_entry_count(survivor: &Survivor) -> u64 {
+fn missing_committed_entry_count(survivor: &Survivor) -> u64 {
     let held = survivor.others.iter().filter_map(|member| member.held).max();
     held.unwrap_or(0).saturating_sub(survivor.last_log.index)
 }
 
 /// Describes the data that the recovered cluster would contain, and which writes may be missing.
-fn report_text(survivor: &Survivor) -> String {
+fn survivor_report_text(survivor: &Survivor) -> String {
     let mut text = format!(
         "node {} of cluster {} has the log up to entry {} of term {}, from {}",
         survivor.node_id,
@@ -239,7 +239,7 @@ fn report_text(survivor: &Survivor) -> String {
             None => format!("\nit is not known how much node {id} had"),
         });
     }
-    text.push_str(&match missing_entry_count(survivor) {
+    text.push_str(&match missing_committed_entry_count(survivor) {
         0 => "\nwrites after that entry are missing, if the other nodes acknowledged any".to_owned(),
         missing => {
             let one = "entry is missing, and all writes after it";
@@ -273,16 +273,16 @@ mod tests {
             others: vec![member(1, Some(38)), member(3, None)],
             voter_sets: vec![vec![1, 2, 3]],
         };
-        let text = report_text(&survivor);
+        let text = survivor_report_text(&survivor);
         // A longer log of an earlier term may lack entries that were committed.
         let end = "up to entry 40 of term 3, from 2026-03-02T01:00:00Z";
         assert!(text.contains(end), "{text}");
         assert!(text.contains("if the other nodes acknowledged any"), "{text}");
         survivor.others[1].held = Some(45);
-        let text = report_text(&survivor);
+        let text = survivor_report_text(&survivor);
         assert!(text.contains("at least 5 entries are missing"), "{text}");
         survivor.others[1].held = Some(41);
-        let text = report_text(&survivor);
+        let text = survivor_report_text(&survivor);
         assert!(text.contains("at least 1 entry is missing"), "{text}");
     }
 }

@@ -116,7 +116,7 @@ pub(crate) async fn run(command: &Retention, global: &Global) -> Result<(), Fail
     };
     let config = realm.config.unwrap_or_default();
     let document = json!({ "retention": rules::to_json(&config)["retention"] });
-    output::result(global.output, &document, || match retention_text(&config) {
+    output::print_result(global.output, &document, || match retention_text(&config) {
         text if text.is_empty() => "the realm has no retention rules".to_owned(),
         text => text,
     })
@@ -167,7 +167,7 @@ impl Check {
             page_token: String::new(),
             consistency: self.freshness.consistency()?,
         };
-        let (client, mut counts) = (global.client()?, AccountCounts::default());
+        let (client, mut counts) = (global.client()?, DryRunAccountCounts::default());
         loop {
             let page = client
                 .list_retention_effects(request.clone(), &global.long_call_options())
@@ -175,7 +175,7 @@ impl Check {
             counts.examined += page.examined_accounts;
             for effect in &page.effects {
                 if self.limit == 0 || counts.changed_total() < self.limit {
-                    output::line(&retention_effect_line(effect, global.output))?;
+                    output::print_line(&retention_effect_line(effect, global.output))?;
                 }
                 match effect.inactive_since_time {
                     Some(_) => counts.deleted += 1,
@@ -212,14 +212,14 @@ fn retention_effect_line(effect: &v1::RetentionEffect, format: Format) -> String
 
 /// How many accounts a dry run has examined, and how many the rules would change.
 #[derive(Default)]
-struct AccountCounts {
+struct DryRunAccountCounts {
     examined: u64,
     deleted: u64,
     /// The accounts that would lose attributes.
     trimmed: u64,
 }
 
-impl AccountCounts {
+impl DryRunAccountCounts {
     fn changed_total(&self) -> u64 {
         self.deleted + self.trimmed
     }
@@ -237,8 +237,8 @@ impl AccountCounts {
             "accounts_losing_attributes": self.trimmed,
             "days": days,
         });
-        output::result(global.output, &document, || {
-            output::fields(&[
+        output::print_result(global.output, &document, || {
+            output::format_fields(&[
                 ("accounts examined", self.examined.to_string()),
                 ("would be deleted", self.deleted.to_string()),
                 ("would lose attributes", self.trimmed.to_string()),

@@ -105,7 +105,7 @@ fn check_config(
         }
     }
     let document = json!({ "ok": true, "node_id": config.node.id, "warnings": warnings });
-    output::result(format, &document, || {
+    output::print_result(format, &document, || {
         format!(
             "configuration is valid: node {} of cluster {}, client port {}, admin port {}, data in {}",
             config.node.id,

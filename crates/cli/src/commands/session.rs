@@ -63,14 +63,14 @@ pub(crate) struct SessionArgs {
 
 /// Runs the command.
 pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failure> {
-    let (client, call) = (global.client()?, global.call());
+    let (client, call) = (global.client()?, global.call_options());
     let sessions = |collection: &str| client.sessions(global.realm_name(), collection, call.clone());
     let no_session = || Failure::new(Exit::NotFound, "this token has no session");
     match command {
         Session::List(of) => print_sessions(global, sessions(&of.collection).list(&of.account).await?),
         Session::End(one) => one.end_by_id(global, &client, &call).await,
         Session::EndOthers(one) => {
-            one.end_others(global, &client, &sessions(&one.of.collection))
+            one.end_other_sessions(global, &client, &sessions(&one.of.collection))
                 .await
         }
         Session::Check { collection, slide } => {
@@ -87,14 +87,14 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
                 .into_iter()
                 .chain(names.into_iter().zip(row))
                 .collect();
-            output::result(global.output, &document, || output::fields(&fields))
+            output::print_result(global.output, &document, || output::format_fields(&fields))
         }
         Session::Rotate { collection } => {
             let new = sessions(collection)
                 .rotate(&read_token()?, None)
                 .await?
                 .ok_or_else(no_session)?;
-            output::result(global.output, &json!({ "token": new.as_str() }), || {
+            output::print_result(global.output, &json!({ "token": new.as_str() }), || {
                 new.as_str().to_owned()
             })
         }
@@ -118,9 +118,9 @@ fn print_sessions(global: &Global, sessions: Vec<v1::Item>) -> Result<(), Failur
     match global.output {
         Format::Json => documents
             .iter()
-            .try_for_each(|one| output::line(&one.to_string())),
-        Format::Human if rows.is_empty() => output::line("the account has no sessions"),
-        Format::Human => output::line(&output::table(
+            .try_for_each(|one| output::print_line(&one.to_string())),
+        Format::Human if rows.is_empty() => output::print_line("the account has no sessions"),
+        Format::Human => output::print_line(&output::format_table(
             &["ID", "STARTED", "LAST USE", "EXPIRES", "VALUE"],
             rows,
         )),
@@ -160,24 +160,24 @@ impl SessionArgs {
             ),
             session_id: self.id.clone(),
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
         };
         if !client.end_session(request, call).await?.ended {
             return Err(self.not_found_error());
         }
-        output::result(global.output, &json!({ "id": self.id, "ended": true }), || {
+        output::print_result(global.output, &json!({ "id": self.id, "ended": true }), || {
             format!("the session {} has ended", self.id)
         })
     }
 
-    async fn end_others(&self, global: &Global, client: &Client, sessions: &Sessions) -> Result<(), Failure> {
+    async fn end_other_sessions(&self, global: &Global, client: &Client, sessions: &Sessions) -> Result<(), Failure> {
         let mut all = sessions.list(&self.of.account).await?.into_iter();
         let kept = all.find(|item| item.session.as_ref().is_some_and(|session| session.id == self.id));
         let kept = ItemJson::from(kept.ok_or_else(|| self.not_found_error())?);
         let request = v1::EndSessionsRequest {
             name: global.account_name(&self.of.account),
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
             kept_session: Some(v1::KeptSession {
                 collection: self.of.collection.clone(),
                 key: kept.key,
@@ -185,9 +185,9 @@ impl SessionArgs {
             }),
         };
         let name = request.name.clone();
-        let response = client.end_sessions(request, &global.call()).await?;
+        let response = client.end_sessions(request, &global.call_options()).await?;
         let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
-        output::result(
+        output::print_result(
             global.output,
             &json!({ "kept": self.id, "collections": collections }),
             || format!("the session {} stays; apart from it, {text}", self.id),

@@ -47,8 +47,8 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 pub(crate) async fn run(top: &Top, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     if global.output == Format::Json || !io::stdout().is_terminal() {
-        let overview = client.get_overview(&global.call()).await?;
-        return output::result(global.output, &view::overview_json(&overview), || {
+        let overview = client.get_overview(&global.call_options()).await?;
+        return output::print_result(global.output, &view::overview_json(&overview), || {
             view::overview_text(&overview)
         });
     }

@@ -156,11 +156,11 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         fields: watch.field.clone(),
         states: watch.state.iter().map(|state| (*state).into()).collect(),
         consumer: watch.consumer.clone().unwrap_or_default(),
-        context: watch.why.context(),
+        context: watch.why.request_context(),
         include_items: watch.items,
         include_secrets: false,
     };
-    let (client, call) = (global.client()?, global.call());
+    let (client, call) = (global.client()?, global.call_options());
     let acknowledger = match watch.acknowledge {
         true => Some(
             register_consumer(
@@ -213,7 +213,7 @@ async fn register_consumer(
         client,
         request.parent.clone(),
         name.clone(),
-        &global.call(),
+        &global.call_options(),
         print_notice,
     )
     .await?;

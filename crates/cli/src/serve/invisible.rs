@@ -5,7 +5,7 @@ use serde_json::Value;
 
 /// Describes the first invisible or look-alike character in a file, with its line and column.
 /// Comments are ignored.
-pub(super) fn find_in_text(text: &str) -> Option<String> {
+pub(super) fn find_invisible_char_in_text(text: &str) -> Option<String> {
     let lines = text.trim_start_matches('\u{feff}').lines();
     lines.zip(1..).find_map(|(line, number)| {
         let code = line.split('#').next()?;
@@ -21,18 +21,18 @@ pub(super) fn find_in_text(text: &str) -> Option<String> {
 
 /// Describes the first invisible or look-alike character in the names or values of the settings
 /// below `path`.
-pub(super) fn find_in_settings(path: &str, settings: &Value) -> Option<String> {
+pub(super) fn find_invisible_char_in_settings(path: &str, settings: &Value) -> Option<String> {
     let within = |path: &str, text: &str| {
         let what = text.chars().find_map(describe_character)?;
         Some(format!("{path} has {what}; type it again"))
     };
     match settings {
         Value::String(text) => within(path, text),
-        Value::Array(entries) => entries.iter().find_map(|entry| find_in_settings(path, entry)),
+        Value::Array(entries) => entries.iter().find_map(|entry| find_invisible_char_in_settings(path, entry)),
         Value::Object(fields) => fields.iter().find_map(|(name, value)| {
             let path = format!("{path}.{name}");
             let path = path.trim_start_matches('.');
-            within(path, name).or_else(|| find_in_settings(path, value))
+            within(path, name).or_else(|| find_invisible_char_in_settings(path, value))
         }),
         _ => None,
     }

@@ -31,7 +31,7 @@ pub(super) fn build_filter(setting: &str) -> Result<EnvFilter, String> {
 
 /// The filter for a log level that an operator sets at run time. `configured` is the node's
 /// `log.level`.
-pub(super) fn runtime_filter(setting: &str, configured: &str) -> Result<EnvFilter, String> {
+pub(super) fn filter_for_runtime_level(setting: &str, configured: &str) -> Result<EnvFilter, String> {
     let least = Directives::parse(configured)?
         .audit_level()
         .max(LevelFilter::INFO);
@@ -234,7 +234,7 @@ mod tests {
                 "{setting}"
             );
             assert_eq!(audit_level_warning(setting), None);
-            let kept = runtime_filter(setting, "info,audit=debug").unwrap();
+            let kept = filter_for_runtime_level(setting, "info,audit=debug").unwrap();
             assert_eq!(shows_audit(kept), (true, true), "{setting}");
         }
         for setting in ["audit=off", "debug,audit=warn", "info,audit[{kind}]=off"] {
@@ -243,13 +243,13 @@ mod tests {
                 (true, false),
                 "{setting}"
             );
-            assert!(audit_level_warning(setting).is_some() && runtime_filter(setting, "info").is_err());
-            assert!(runtime_filter(setting, setting).is_ok(), "--undo works");
+            assert!(audit_level_warning(setting).is_some() && filter_for_runtime_level(setting, "info").is_err());
+            assert!(filter_for_runtime_level(setting, setting).is_ok(), "--undo works");
         }
         assert_eq!(
-            shows_audit(runtime_filter("debug", "info").unwrap()),
+            shows_audit(filter_for_runtime_level("debug", "info").unwrap()),
             (true, true)
         );
-        assert!(runtime_filter("audit=info", "audit=debug").is_err());
+        assert!(filter_for_runtime_level("audit=info", "audit=debug").is_err());
     }
 }

@@ -17,13 +17,13 @@ pub(super) fn default_budget_mib() -> u64 {
 
 /// A warning if this budget is too small for a node, or exceeds the available memory.
 pub(super) fn budget_warning(budget_mib: u64) -> Option<String> {
-    budget_warning_for(
+    budget_warning_given_memory(
         budget_mib,
         usable_memory_bytes(|path| fs::read_to_string(path).ok()),
     )
 }
 
-fn budget_warning_for(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {
+fn budget_warning_given_memory(budget_mib: u64, memory_bytes: Option<u64>) -> Option<String> {
     let why = match memory_bytes.map(|bytes| bytes >> 20) {
         Some(memory_mib) if budget_mib > memory_mib => {
             format!("this process may use only {memory_mib} MiB, and would be killed as its cache fills")
@@ -75,10 +75,10 @@ mod tests {
 
     #[test]
     fn a_budget_that_cannot_be_kept_is_named() {
-        assert_eq!(budget_warning_for(256, Some(1 << 30)), None);
-        assert!(budget_warning_for(128, None).unwrap().contains("needs 256 MiB"));
+        assert_eq!(budget_warning_given_memory(256, Some(1 << 30)), None);
+        assert!(budget_warning_given_memory(128, None).unwrap().contains("needs 256 MiB"));
         assert!(
-            budget_warning_for(2_048, Some(1 << 30))
+            budget_warning_given_memory(2_048, Some(1 << 30))
                 .unwrap()
                 .contains("only 1024 MiB")
         );

@@ -208,13 +208,13 @@ async fn serve_until_signal(config: Config, filter: FilterReloader) -> Result<()
         node = Box::pin(start) => node?,
     };
     if !former_ids.is_empty() {
-        node.was_rebuilt(former_ids);
+        node.mark_as_rebuilt(former_ids);
         let weak_node = Arc::downgrade(&node);
         tokio::spawn(rebuild.clone().monitor_damaged_data(weak_node, 2 * reserve_bytes));
     }
     holdfast_storage_rocksdb::describe_metrics();
-    node.change_log_level_with(move |level| {
-        let changed = log_level::runtime_filter(level, &configured_level)?;
+    node.install_log_level_setter(move |level| {
+        let changed = log_level::filter_for_runtime_level(level, &configured_level)?;
         filter(changed).map_err(|error| error.to_string())
     });
     let node_id = node.group().status().node_id;

@@ -21,7 +21,7 @@ use super::{cannot_continue_failure, engine_options};
 use crate::terminal::exit::{Exit, Failure};
 
 /// How often the size of the damaged data is measured.
-const DAMAGED_SIZE_POLL_INTERVAL: Duration = Duration::from_secs(10);
+const DAMAGED_DATA_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An open data directory.
 #[derive(Debug)]
@@ -53,11 +53,11 @@ impl RebuildPolicy {
     pub(super) fn open(&self, mut config: Config) -> Result<OpenedDataDir, Failure> {
         let failed = |error: EngineError| cannot_continue_failure(error.to_string());
         let stored = self.aside.new_id().map_err(failed)?;
-        let mut former_ids = adopt_rebuilt_id(&mut config, stored.as_deref());
+        let mut former_ids = apply_rebuilt_node_id(&mut config, stored.as_deref());
         let engine = match RocksEngine::open(engine_options(&config)) {
             Err(EngineError::Damaged { message }) if self.is_allowed && !self.aside.exists() => {
-                let stored = self.set_data_aside(&config, &message).map_err(failed)?;
-                former_ids = adopt_rebuilt_id(&mut config, Some(&stored));
+                let stored = self.move_damaged_data_aside(&config, &message).map_err(failed)?;
+                former_ids = apply_rebuilt_node_id(&mut config, Some(&stored));
                 RocksEngine::open(engine_options(&config)).map_err(failed)?
             }
             Err(error @ EngineError::Damaged { .. }) if self.is_allowed => {
@@ -73,7 +73,7 @@ impl RebuildPolicy {
     }
 
     /// Moves the damaged data aside. Stores and returns the text `CLUSTER_ID NEW_NODE_ID`.
-    fn set_data_aside(&self, config: &Config, message: &str) -> Result<String, EngineError> {
+    fn move_damaged_data_aside(&self, config: &Config, message: &str) -> Result<String, EngineError> {
         let new_id = config.node.id.saturating_add(REBUILD_ID_INCREMENT);
         let stored = format!("{} {new_id}", config.cluster.id);
         let why = strip_replacement_advice(message);
@@ -129,7 +129,7 @@ impl RebuildPolicy {
                 false => 0,
             };
             let aside = self.aside.clone();
-            let measuring = tokio::task::spawn_blocking(move || trim_damaged_data(&aside, free_bytes_min));
+            let measuring = tokio::task::spawn_blocking(move || delete_damaged_data_if_disk_low(&aside, free_bytes_min));
             match measuring.await {
                 Ok(Ok(damaged)) => running.report_damaged_data(damaged),
                 Ok(Err(error)) => tracing::warn!(%error, "cannot measure or delete the damaged data"),
@@ -137,12 +137,12 @@ impl RebuildPolicy {
                 Err(_) => return,
             }
             drop(running);
-            tokio::time::sleep(DAMAGED_SIZE_POLL_INTERVAL).await;
+            tokio::time::sleep(DAMAGED_DATA_POLL_INTERVAL).await;
         }
     }
 }
 
-fn trim_damaged_data(
+fn delete_damaged_data_if_disk_low(
     aside: &QuarantinedData,
     free_bytes_min: u64,
 ) -> Result<Option<DamagedData>, EngineError> {
@@ -159,8 +159,9 @@ fn trim_damaged_data(
 }
 
 /// If the node was rebuilt under a new ID and `config` still has an old one, sets the new ID in
-/// `config`. Returns the old IDs. `stored` is the text from [`RebuildPolicy::set_data_aside`].
-fn adopt_rebuilt_id(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
+/// `config`. Returns the old IDs. `stored` is the text from
+/// [`RebuildPolicy::move_damaged_data_aside`].
+fn apply_rebuilt_node_id(config: &mut Config, stored: Option<&str>) -> Vec<NodeId> {
     let present = stored.and_then(|stored| {
         let (cluster, id) = stored.split_once(' ')?;
         // Ignore an ID that was stored for another cluster. A restore may have reused this
@@ -276,7 +277,7 @@ mod tests {
     fn the_id_of_another_cluster_is_ignored() {
         let mut config = config(Path::new("data"));
         let stored = format!("{} 1000003", uuid::Uuid::from_u128(8));
-        assert!(adopt_rebuilt_id(&mut config, Some(&stored)).is_empty());
+        assert!(apply_rebuilt_node_id(&mut config, Some(&stored)).is_empty());
         assert_eq!((config.node.id, config.cluster.initial_members.len()), (3, 1));
     }
 }

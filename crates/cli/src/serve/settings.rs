@@ -48,7 +48,7 @@ pub(crate) fn validate(
 ) -> Result<(Config, Vec<String>), Failure> {
     let given = settings.clone().try_deserialize().unwrap_or_default();
     deserialize_and_validate(sources, settings)
-        .map_err(|failure| with_invisible_char_note(failure, invisible::find_in_settings("", &given)))
+        .map_err(|failure| with_invisible_char_note(failure, invisible::find_invisible_char_in_settings("", &given)))
 }
 
 /// Appends the description of an invisible character to a failure that it may have caused.
@@ -143,7 +143,7 @@ pub(crate) fn merge_sources(
             .as_deref()
             .filter(|path| !is_stdin(path) && path.is_file());
         let text = file.and_then(|path| text::read(path).ok()).unwrap_or(text);
-        with_invisible_char_note(config_error(error), invisible::find_in_text(&text))
+        with_invisible_char_note(config_error(error), invisible::find_invisible_char_in_text(&text))
     })
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn merge_sources(
 fn deserialize_config(settings: config::Config) -> Result<Config, Failure> {
     let config: Config = settings.clone().try_deserialize().map_err(config_error)?;
     let given: serde_json::Value = settings.try_deserialize().map_err(config_error)?;
-    match mistakes::find_rounded_number("", &given, &json!(config)) {
+    match mistakes::find_fraction_in_integer_setting("", &given, &json!(config)) {
         Some(problem) => Err(Failure::usage(format!("configuration: {problem}"))),
         None => Ok(config),
     }

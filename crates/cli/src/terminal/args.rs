@@ -13,7 +13,7 @@ use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
     collect_unique_pairs, duration, duration_with_unit, not_empty, pair, parse_field_name, parse_time_of_day,
-    parse_time_or_age, token_text,
+    parse_time_or_age, consistency_token_text,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
@@ -207,7 +207,7 @@ impl Global {
     }
 
     /// Options for an ordinary call.
-    pub(crate) fn call(&self) -> CallOptions {
+    pub(crate) fn call_options(&self) -> CallOptions {
         CallOptions::deadline(self.timeout.unwrap_or(Duration::from_secs(10)))
     }
 
@@ -254,7 +254,7 @@ pub(crate) struct AuditArgs {
 
 impl AuditArgs {
     /// The request context for the API, or `None` if neither option was given.
-    pub(crate) fn context(&self) -> Option<v1::RequestContext> {
+    pub(crate) fn request_context(&self) -> Option<v1::RequestContext> {
         if self.actor.is_none() && self.reason.is_none() {
             return None;
         }

@@ -128,7 +128,7 @@ impl Failure {
 
     /// Marks this as a failure to print the result of a change that succeeded. `done` describes the
     /// change.
-    pub(crate) fn after_success(mut self, done: impl std::fmt::Display) -> Self {
+    pub(crate) fn after_successful_change(mut self, done: impl std::fmt::Display) -> Self {
         self.message = format!("{done}, but the result cannot be printed: {}", self.message);
         self
     }

@@ -18,7 +18,7 @@ pub(crate) enum Format {
 
 /// Writes a line of a list to standard output. If the reader has closed the pipe, as `| head` does,
 /// the process exits with success.
-pub(crate) fn line(text: &str) -> Result<(), Failure> {
+pub(crate) fn print_line(text: &str) -> Result<(), Failure> {
     match write_line_if_pipe_open(text)? {
         PipeState::There => Ok(()),
         PipeState::Gone => std::process::exit(0),
@@ -48,7 +48,7 @@ pub(crate) fn write_line(text: &str) -> std::io::Result<()> {
 /// Prints a result: `json` with `--output json`, otherwise the text that `human` returns. If the
 /// reader has closed the pipe, the command continues, because it may have more to do, and its exit
 /// code may matter.
-pub(crate) fn result(format: Format, json: &Value, human: impl FnOnce() -> String) -> Result<(), Failure> {
+pub(crate) fn print_result(format: Format, json: &Value, human: impl FnOnce() -> String) -> Result<(), Failure> {
     let written = match format {
         Format::Json => write_line_if_pipe_open(&json.to_string()),
         Format::Human => write_line_if_pipe_open(human().trim_end()),
@@ -57,7 +57,7 @@ pub(crate) fn result(format: Format, json: &Value, human: impl FnOnce() -> Strin
 }
 
 /// Aligned `name: value` lines. Entries without a value are omitted.
-pub(crate) fn fields(entries: &[(&str, String)]) -> String {
+pub(crate) fn format_fields(entries: &[(&str, String)]) -> String {
     let width = entries
         .iter()
         .filter(|(_, value)| !value.is_empty())
@@ -74,7 +74,7 @@ pub(crate) fn fields(entries: &[(&str, String)]) -> String {
 }
 
 /// A table without borders, for `cluster status` and `account list`.
-pub(crate) fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
+pub(crate) fn format_table(head: &[&str], rows: Vec<Vec<String>>) -> String {
     let mut table = comfy_table::Table::new();
     table
         .load_style(comfy_table::presets::NOTHING)
@@ -93,7 +93,7 @@ pub(crate) fn table(head: &[&str], rows: Vec<Vec<String>>) -> String {
 }
 
 /// Formats a size as `12.3 GiB`.
-pub(crate) fn bytes(count: u64) -> String {
+pub(crate) fn format_bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = count as f64;
     let mut unit = 0;
@@ -115,14 +115,14 @@ mod tests {
     #[test]
     fn bytes_are_shown_with_a_unit() {
         assert_eq!(
-            [0, 1_023, 1_536, 5 << 30].map(bytes),
+            [0, 1_023, 1_536, 5 << 30].map(format_bytes),
             ["0 B", "1023 B", "1.5 KiB", "5.0 GiB"]
         );
     }
 
     #[test]
     fn fields_are_aligned_and_empty_ones_omitted() {
-        let text = fields(&[
+        let text = format_fields(&[
             ("name", "a".into()),
             ("none", String::new()),
             ("display_name", "b\nc".into()),
@@ -132,7 +132,7 @@ mod tests {
 
     #[test]
     fn tables_have_no_trailing_space() {
-        let text = table(&["ID", "NAME"], vec![vec!["1".into(), "x".into()]]);
+        let text = format_table(&["ID", "NAME"], vec![vec!["1".into(), "x".into()]]);
         assert!(text.lines().all(|line| line == line.trim_end()), "{text:?}");
         assert!(text.contains("NAME"));
     }

@@ -115,7 +115,7 @@ impl holdfast_import::ReportDisplay for Progress {
     }
 
     fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String {
-        output::table(head, rows)
+        output::format_table(head, rows)
     }
 
     fn resume_at(&self, bytes: u64) {

@@ -32,7 +32,7 @@ pub(crate) fn sent_request_id() -> Option<&'static str> {
 }
 
 /// Whether this request ID was generated here, so that no earlier command can have used it.
-pub(crate) fn was_generated_here(request_id: &str) -> bool {
+pub(crate) fn was_generated_by_this_process(request_id: &str) -> bool {
     SENT_REQUEST
         .get()
         .is_some_and(|sent| sent.is_new && sent.request_id == request_id)

@@ -38,10 +38,10 @@ const HISTORY_TRIM_INTERVAL: Duration = Duration::from_secs(30);
 const URGENT_TASK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The function that runs one round (iteration) of a background task.
-type RoundFn = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
+type TaskRoundFn = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<(), Failure>>;
 /// A background task: its name in status and metrics, the nodes that run it, the pause after a
 /// round, the throttle of its steps, and the round.
-type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Throttle, RoundFn);
+type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Throttle, TaskRoundFn);
 
 #[rustfmt::skip]
 const TASKS: &[TaskSpec] = &[
@@ -50,7 +50,7 @@ const TASKS: &[TaskSpec] = &[
     ("log_clock", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |_, task| log_clock::advance(&task.writer).boxed()),
     ("due_changes", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
-        |parts, task| due::execute_all_due(&parts.calls, task).boxed()),
+        |parts, task| due::execute_all_due_changes(&parts.calls, task).boxed()),
     ("session_expiry", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
         |parts, task| due::expire_sessions(&parts.calls, task).boxed()),
     ("realm_purges", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
@@ -72,7 +72,7 @@ const TASKS: &[TaskSpec] = &[
     ("leader_handover", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
         |parts, _| reachability::hand_over_if_unreachable(&parts.members).boxed()),
     ("rebuilt_nodes", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
-        |parts, _| rebuilding::reintegrate(&parts.members).boxed()),
+        |parts, _| rebuilding::reintegrate_rebuilt_nodes(&parts.members).boxed()),
     ("upgrade", Leader, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
         |_, task| feature_level::finalize_if_due(&task.writer).boxed()),
     ("upgrade_counts", Leader, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
@@ -120,7 +120,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         "the cache of lookups",
         lookup_cache::clear_periodically(shard.clone()).boxed(),
     );
-    spawn("recovering", await_recovery(shard.clone()).boxed());
+    spawn("recovering", wait_for_log_reapplied(shard.clone()).boxed());
     spawn(
         "measuring",
         measuring::measure_periodically(parts.clone()).boxed(),
@@ -133,7 +133,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         "comparing members",
         polling::poll_periodically(members.clone()).boxed(),
     );
-    spawn("checking its id", node_id::recheck_id(shard.clone()).boxed());
+    spawn("checking its id", node_id::stop_if_node_id_was_used(shard.clone()).boxed());
     spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
         "asking about its removal",
@@ -148,10 +148,10 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
             "the ledger",
             privacy::ledger::copy_periodically(parts.privacy.clone()).boxed(),
         );
-        spawn("the fence", fence::watch(writer.clone()).boxed());
+        spawn("the fence", fence::poll_for_fence(writer.clone()).boxed());
         spawn(
             "the note of the last stop",
-            stopping::keep_stop_record_withdrawn(shard.clone()).boxed(),
+            stopping::withdraw_stop_record_periodically(shard.clone()).boxed(),
         );
     }
     if node.tls.is_some() {
@@ -173,7 +173,7 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
 /// Waits until this node has reapplied all writes that were acknowledged before it started. This
 /// needs a leader, because the node's own log does not show which of its last entries were
 /// committed.
-async fn await_recovery(shard: Arc<Shard>) {
+async fn wait_for_log_reapplied(shard: Arc<Shard>) {
     if shard.group.wait_log_reapplied().await {
         shard.node.lifecycle.advance(Phase::Serving);
     }

@@ -38,12 +38,12 @@ use crate::call::{self, Call};
 use crate::{Calls, audit};
 
 /// The timeout of the read barrier that confirms a refusal. Longer than an election.
-const REFUSAL_BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
+const REFUSAL_RECHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often the caller of a stream is checked.
 const STREAM_AUTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Refuses a caller whose certificate or token is no longer valid.
-pub fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
+pub fn check_caller_certificate_and_token(shard: &Shard, call: &Call) -> Result<(), Failure> {
     certificate::check(shard, call)?;
     token::check(shard, call)
 }
@@ -51,7 +51,7 @@ pub fn check_identity(shard: &Shard, call: &Call) -> Result<(), Failure> {
 /// Refuses a caller without a valid identity or a role for this method, by the rules that this
 /// node has applied.
 pub(crate) fn authorize_locally(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
-    check_identity(shard, call)?;
+    check_caller_certificate_and_token(shard, call)?;
     match callers {
         Callers::All => Ok(()),
         Callers::With(roles) => {
@@ -100,7 +100,7 @@ pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), F
             // Boxed. Otherwise the future of every call would reserve memory for this rare step.
             Box::pin(reads::read_barrier(
                 shard,
-                call.deadline.at_most(REFUSAL_BARRIER_TIMEOUT),
+                call.deadline.at_most(REFUSAL_RECHECK_TIMEOUT),
             ))
             .await?;
             authorize_locally(shard, callers, call)
@@ -150,11 +150,11 @@ pub async fn run_while_authorized(
         }
         Ok(())
     };
-    run_until_refused(allowed, work).await
+    run_while_check_passes(allowed, work).await
 }
 
 /// Runs the future `work` of a streaming call, and ends it when the periodic check `allowed` fails.
-pub async fn run_until_refused(
+pub async fn run_while_check_passes(
     allowed: impl Fn() -> Result<(), Failure>,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {

@@ -154,16 +154,16 @@ impl PendingRecord {
 
 /// A drop guard that writes the audit record of a cancelled call, because the call's write may
 /// still take effect.
-pub struct CancelGuard<'a> {
+pub struct CancelledCallAuditGuard<'a> {
     calls: &'a Calls,
     begun: Option<&'a PendingRecord>,
 }
 
-impl<'a> CancelGuard<'a> {
+impl<'a> CancelledCallAuditGuard<'a> {
     /// Arms the guard for this call.
     pub fn new(calls: &'a Calls, begun: &'a PendingRecord) -> Self {
         let begun = Some(begun);
-        CancelGuard { calls, begun }
+        CancelledCallAuditGuard { calls, begun }
     }
 
     /// Disarms the guard, because the work has ended and [`PendingRecord::record_outcome`] records
@@ -173,7 +173,7 @@ impl<'a> CancelGuard<'a> {
     }
 }
 
-impl Drop for CancelGuard<'_> {
+impl Drop for CancelledCallAuditGuard<'_> {
     fn drop(&mut self) {
         if let Some(begun) = self.begun {
             begun.record_request(self.calls, Some(Reason::OutcomeUnknown));
@@ -242,7 +242,7 @@ pub fn record_side_effect(calls: &Calls, kind: AuditKind, call: &Call, method: &
 }
 
 /// Records that the cluster has purged an account after its grace period.
-pub fn record_due_purge(calls: &Calls, call: &Call, realm: RealmNumber, account: &AccountId) {
+pub fn record_scheduled_purge(calls: &Calls, call: &Call, realm: RealmNumber, account: &AccountId) {
     // The purge has just read the realm, so this fails only if the node is stopping.
     if let Ok(realm) = realms::by_number(&calls.shard, &calls.shard.group.view(), realm) {
         let name = account_name(&realm.value.id, account);
@@ -313,7 +313,7 @@ fn buffer_entries(
         };
         collected.add(kind, call.clone(), entry);
     }
-    if collected.is_filling_up() {
+    if collected.needs_early_flush() {
         calls.audit.filling_up.notify_one();
     }
 }
@@ -361,7 +361,7 @@ pub fn is_audit_log_available(shard: &Shard) -> bool {
 }
 
 /// The feature that the cluster needs before all members can read audit records of this kind.
-fn feature_of(kind: AuditKind) -> Feature {
+fn feature_for_audit_kind(kind: AuditKind) -> Feature {
     match kind {
         AuditKind::Act | AuditKind::Export | AuditKind::CredentialRead | AuditKind::Refusal => {
             Feature::AuditLog
@@ -400,8 +400,8 @@ impl PendingBatches {
                 log_records(kind, &groups);
                 // Skip kinds of records that the previous release does not know, because its leader
                 // would refuse the whole batch.
-                if feature_of(kind) == Feature::AuditLog
-                    || feature_level::is_available(&calls.shard, feature_of(kind))
+                if feature_for_audit_kind(kind) == Feature::AuditLog
+                    || feature_level::is_available(&calls.shard, feature_for_audit_kind(kind))
                 {
                     parts.push(AuditPart {
                         kind: kind as u32,

@@ -30,7 +30,7 @@ pub trait Forwardable: Message + Default + Clone + Sync + 'static {
 }
 
 /// A type-erased request to the leader, so that the forwarding code is compiled only once.
-pub trait ErasedRequest: Send {
+pub trait TypeErasedRequest: Send {
     /// The request's [`Forwardable::NAME`].
     fn name(&self) -> &'static str;
     /// The encoded request.
@@ -56,7 +56,7 @@ impl<'m, M: Forwardable> RequestAndResponse<'m, M> {
     }
 }
 
-impl<M: Forwardable> ErasedRequest for RequestAndResponse<'_, M> {
+impl<M: Forwardable> TypeErasedRequest for RequestAndResponse<'_, M> {
     fn name(&self) -> &'static str {
         M::NAME
     }

@@ -86,7 +86,7 @@ impl CallCounters {
     /// Counts a call that has ended.
     pub(crate) fn record_call(&self, method: &Method, code: Code, took: Duration) {
         let counters = &self.methods[method.number];
-        counters.calls[bucket_of(took)].fetch_add(1, Ordering::Relaxed);
+        counters.calls[latency_bucket_of(took)].fetch_add(1, Ordering::Relaxed);
         if is_cluster_failure(code) {
             counters.failures.fetch_add(1, Ordering::Relaxed);
         }
@@ -185,7 +185,7 @@ impl MethodCounts {
     /// The 99th percentile of the latency. `None`: there were no calls.
     fn p99(&self) -> Option<Duration> {
         let calls = self.total();
-        (calls > 0).then(|| self.latency_quantile(calls - calls / 100))
+        (calls > 0).then(|| self.latency_at_rank(calls - calls / 100))
     }
 
     fn since(&self, before: &MethodCounts) -> MethodCounts {
@@ -206,14 +206,14 @@ impl MethodCounts {
             method: method.to_owned(),
             calls_per_second: calls as f64 / seconds,
             failures_per_second: self.failures as f64 / seconds,
-            median_duration: Some(time::duration(self.latency_quantile(calls.div_ceil(2)))),
+            median_duration: Some(time::duration(self.latency_at_rank(calls.div_ceil(2)))),
             p99_duration: self.p99().map(time::duration),
         })
     }
 
     /// The latency within which the fastest `calls` calls finished, rounded up to the upper bound
     /// of a histogram bucket.
-    fn latency_quantile(&self, calls: u64) -> Duration {
+    fn latency_at_rank(&self, calls: u64) -> Duration {
         let mut counted = 0;
         let found = self.calls.iter().position(|in_bucket| {
             counted += in_bucket;
@@ -237,7 +237,7 @@ fn is_cluster_failure(code: Code) -> bool {
 }
 
 /// The bucket that counts calls of this duration.
-fn bucket_of(took: Duration) -> usize {
+fn latency_bucket_of(took: Duration) -> usize {
     let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
     if micros < 1 << FIRST_BUCKET_LOG2 {
         return 0;
@@ -265,11 +265,11 @@ mod tests {
     fn a_duration_is_in_the_bucket_that_ends_after_it() {
         for micros in [0, 63, 64, 79, 80, 1_000, 1_500_000, 3_600_000_000] {
             let took = Duration::from_micros(micros);
-            let bucket = bucket_of(took);
+            let bucket = latency_bucket_of(took);
             assert!(bucket_upper_bound(bucket) > took, "{micros}");
             assert!(bucket == 0 || bucket_upper_bound(bucket - 1) <= took, "{micros}");
         }
-        assert_eq!(bucket_of(Duration::MAX), LATENCY_BUCKETS - 1);
+        assert_eq!(latency_bucket_of(Duration::MAX), LATENCY_BUCKETS - 1);
     }
 
     #[tokio::test]

@@ -38,7 +38,7 @@ pub fn execute<'a>(
     Box::pin(async move {
         proposal::leader_term(&calls.shard)?;
         let realm = check_mutation(&calls.writer, &mutation, call).await?;
-        let (name, request) = request_of(mutation, &realm.value, call)?;
+        let (name, request) = prepare_request(mutation, &realm.value, call)?;
         let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
         let actor = request.actor.actor.clone();
         let done = write::run(&calls.writer, request, call.deadline, permit).await;
@@ -72,7 +72,7 @@ fn audit_restored_holds(
 }
 
 /// Converts mutations into the requests that [`execute_all`] takes.
-pub async fn requests_of(
+pub async fn prepare_requests(
     writer: &Writer,
     mutations: Vec<Result<mutations::WriteRequest, Rejection>>,
     call: &Call,
@@ -82,7 +82,7 @@ pub async fn requests_of(
     let prepare = |mutation: Result<mutations::WriteRequest, Rejection>| async move {
         let mutation = mutation?;
         let realm = check_mutation(writer, &mutation, call).await?;
-        request_of(mutation, &realm.value, call)
+        prepare_request(mutation, &realm.value, call)
     };
     let requests: Vec<_> = mutations.map(|mutation| prepare(mutation).boxed()).collect();
     Ok(join_all(requests).await)
@@ -157,7 +157,7 @@ async fn check_mutation(
 }
 
 /// The request for a mutation, and the name of its realm.
-fn request_of(mutation: mutations::WriteRequest, realm: &Realm, call: &Call) -> PreparedRequest {
+fn prepare_request(mutation: mutations::WriteRequest, realm: &Realm, call: &Call) -> PreparedRequest {
     let name = mutation.realm.clone();
     let mut request = mutation.into_request(realm, call.caller.clone());
     call.fill_trace_id(&mut request.actor);

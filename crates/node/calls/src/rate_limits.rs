@@ -46,7 +46,7 @@ pub struct RateLimits(Vec<(LimitKey, u32)>);
 
 /// The state of all recently used rate limits.
 pub struct RateLimiter {
-    arrivals: Mutex<ArrivalTimes>,
+    arrivals: Mutex<TheoreticalArrivalTimes>,
     delayed: Semaphore,
 }
 
@@ -60,7 +60,7 @@ impl Default for RateLimiter {
 }
 
 #[derive(Default)]
-struct ArrivalTimes {
+struct TheoreticalArrivalTimes {
     until: BTreeMap<LimitKey, Instant>,
     /// The size of `until` at which expired entries are pruned. Unauthenticated callers choose
     /// their names, so there may be any number of them.
@@ -98,7 +98,7 @@ impl RateLimiter {
 
     /// Delays a refusal if too many were sent recently.
     pub async fn delay_refusal(&self, deadline: Deadline) {
-        if self.arrivals.lock().may_refuse_at_once(Instant::now()) {
+        if self.arrivals.lock().may_refuse_without_delay(Instant::now()) {
             return;
         }
         if let Ok(_place) = self.delayed.try_acquire() {
@@ -126,8 +126,8 @@ impl RateLimiter {
     }
 }
 
-impl ArrivalTimes {
-    fn may_refuse_at_once(&mut self, now: Instant) -> bool {
+impl TheoreticalArrivalTimes {
+    fn may_refuse_without_delay(&mut self, now: Instant) -> bool {
         let until = self.refusals_until.map_or(now, |until| until.max(now));
         let may = until < now + BURST_WINDOW;
         if may {

@@ -3,10 +3,10 @@
 //!
 //! The router hides elections. While there is no leader, it waits. It retries a mutation that
 //! certainly had no effect. It also retries one that may have had an effect, if the request ID
-//! makes the retry idempotent. It gives up if there is no leader for [`LEADER_TIMEOUT`], or shortly
-//! before the caller's deadline. Then it reports the true outcome: if one attempt may have had an
-//! effect, a later "no leader" does not hide that. A node that is not a member does not wait,
-//! because it will not hear of a new leader.
+//! makes the retry idempotent. It gives up if there is no leader for [`LEADER_WAIT_TIMEOUT`], or
+//! shortly before the caller's deadline. Then it reports the true outcome: if one attempt may have
+//! had an effect, a later "no leader" does not hide that. A node that is not a member does not
+//! wait, because it will not hear of a new leader.
 //!
 //! Only [`route`] and [`RequestAndResponse`] know the types of a request. The rest is compiled once
 //! for all methods.
@@ -31,12 +31,12 @@ use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, reason_is_final_for_request_id};
 
 use crate::call::Call;
-use crate::forwardable::{ErasedRequest, Forwardable, RequestAndResponse};
+use crate::forwardable::{TypeErasedRequest, Forwardable, RequestAndResponse};
 use crate::{Calls, access};
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two
 /// elections.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(8);
+const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause before the first retry. It doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(320);
@@ -81,16 +81,16 @@ fn final_failure(last: Failure, unknown: bool) -> Failure {
 
 /// The properties of a mutation type that the router needs.
 #[derive(Clone, Copy)]
-struct RoutingRules {
+struct MutationProperties {
     callers: Callers,
     is_idempotent: bool,
     continues: bool,
 }
 
 /// A type-erased mutation.
-trait ErasedMutation: Send {
+trait TypeErasedMutation: Send {
     fn feature(&self) -> Option<Feature>;
-    fn exchange(&mut self) -> &mut dyn ErasedRequest;
+    fn exchange(&mut self) -> &mut dyn TypeErasedRequest;
     /// Executes the mutation on this node, and stores the response.
     fn run<'a>(
         &'a mut self,
@@ -102,12 +102,12 @@ trait ErasedMutation: Send {
 
 struct TypedMutation<'m, Layer, M: Forwardable>(RequestAndResponse<'m, M>, PhantomData<fn(Layer)>);
 
-impl<Layer, M: ExecuteOnLeader<Layer>> ErasedMutation for TypedMutation<'_, Layer, M> {
+impl<Layer, M: ExecuteOnLeader<Layer>> TypeErasedMutation for TypedMutation<'_, Layer, M> {
     fn feature(&self) -> Option<Feature> {
         self.0.request.feature()
     }
 
-    fn exchange(&mut self) -> &mut dyn ErasedRequest {
+    fn exchange(&mut self) -> &mut dyn TypeErasedRequest {
         &mut self.0
     }
 
@@ -131,7 +131,7 @@ pub async fn route<Layer, M: ExecuteOnLeader<Layer>>(
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<M::Response, Failure> {
-    let rules = RoutingRules {
+    let rules = MutationProperties {
         callers: M::CALLERS,
         is_idempotent: M::IDEMPOTENT,
         continues: M::RESUMES_ON_NEXT_LEADER,
@@ -147,12 +147,12 @@ pub async fn route<Layer, M: ExecuteOnLeader<Layer>>(
 /// Retries until an attempt succeeds, or another attempt would be unsafe or too late.
 async fn run_with_retries(
     calls: &Calls,
-    mutation: &mut dyn ErasedMutation,
-    rules: RoutingRules,
+    mutation: &mut dyn TypeErasedMutation,
+    rules: MutationProperties,
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(), Failure> {
-    let mut give_up = call.deadline.at_most(LEADER_TIMEOUT);
+    let mut give_up = call.deadline.at_most(LEADER_WAIT_TIMEOUT);
     let mut leadership = calls.shard.group.leadership();
     let mut pause = BACKOFF_MIN;
     let mut unknown = false;
@@ -160,7 +160,7 @@ async fn run_with_retries(
         let seen = *leadership.borrow_and_update();
         if seen.leader.is_none() && !calls.shard.is_member() {
             reached!("router.not-a-member");
-            return Err(not_a_member(unknown));
+            return Err(not_a_member_error(unknown));
         }
         let attempt = match seen.leader {
             // Authorize again: as the leader, this node knows the newest access rules. It may not
@@ -180,7 +180,7 @@ async fn run_with_retries(
                     result = Box::pin(forward_mutation(&calls.shard, leader, mutation, call)) => result,
                     // The leader may be frozen or partitioned. An idempotent mutation can be
                     // retried on its successor.
-                    () = leader_changed(&calls.shard, leader), if rules.is_idempotent => {
+                    () = wait_for_leader_change(&calls.shard, leader), if rules.is_idempotent => {
                         reached!("router.successor-asked");
                         Err(Problem::outcome_unknown().into())
                     }
@@ -196,7 +196,7 @@ async fn run_with_retries(
                 if failure.may_have_applied() {
                     // The old leader has worked on the mutation, perhaps for minutes. So the
                     // timeout for finding the next leader restarts.
-                    give_up = call.deadline.at_most(LEADER_TIMEOUT);
+                    give_up = call.deadline.at_most(LEADER_WAIT_TIMEOUT);
                 }
                 rules.continues || !unknown
             }
@@ -223,7 +223,7 @@ async fn run_with_retries(
 
 /// The error on a node that is not a cluster member, and so will never learn of a leader. `unknown`
 /// is set if an earlier attempt may have applied the mutation.
-fn not_a_member(unknown: bool) -> Failure {
+fn not_a_member_error(unknown: bool) -> Failure {
     if unknown {
         Problem::outcome_unknown().into()
     } else {
@@ -232,7 +232,7 @@ fn not_a_member(unknown: bool) -> Failure {
 }
 
 /// Waits until a node other than `leader` leads.
-async fn leader_changed(shard: &Shard, leader: NodeId) {
+async fn wait_for_leader_change(shard: &Shard, leader: NodeId) {
     let mut leadership = shard.group.leadership();
     let ended = leadership
         .wait_for(|now| now.leader.is_some_and(|now| now != leader))
@@ -248,12 +248,12 @@ async fn leader_changed(shard: &Shard, leader: NodeId) {
 async fn forward_mutation(
     shard: &Shard,
     leader: NodeId,
-    mutation: &mut dyn ErasedMutation,
+    mutation: &mut dyn TypeErasedMutation,
     call: &Call,
 ) -> Result<(), Failure> {
     // Check the certificate before forwarding. It may expire during a long import, and the leader
     // does not know its validity period.
-    access::check_identity(shard, call)?;
+    access::check_caller_certificate_and_token(shard, call)?;
     if let Some(feature) = mutation.feature() {
         Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
     }
@@ -285,7 +285,7 @@ fn undecodable_response(error: &prost::DecodeError, leader: NodeId, call: &Call)
 pub fn send_to_leader<'a>(
     shard: &Shard,
     leader: NodeId,
-    exchange: &'a mut dyn ErasedRequest,
+    exchange: &'a mut dyn TypeErasedRequest,
     call: &'a Call,
 ) -> Result<BoxFuture<'a, Result<(), Failure>>, Failure> {
     let address = shard

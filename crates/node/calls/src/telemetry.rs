@@ -38,7 +38,7 @@ pub enum CallArrival {
 
 /// Observes a request that another node has forwarded. It is reported on drop, whether it was
 /// answered or cancelled.
-pub struct ForwardObserver<'a> {
+pub struct ForwardedRequestObserver<'a> {
     calls: &'a Calls,
     method: &'a str,
     trace: &'a TraceContext,
@@ -49,11 +49,11 @@ pub struct ForwardObserver<'a> {
     pub code: Code,
 }
 
-impl<'a> ForwardObserver<'a> {
+impl<'a> ForwardedRequestObserver<'a> {
     /// Begins to observe a request that has just arrived.
     pub fn begin(calls: &'a Calls, method: &'a str, trace: &'a TraceContext) -> Self {
         let started = Instant::now();
-        ForwardObserver {
+        ForwardedRequestObserver {
             calls,
             method,
             trace,
@@ -64,7 +64,7 @@ impl<'a> ForwardObserver<'a> {
     }
 }
 
-impl Drop for ForwardObserver<'_> {
+impl Drop for ForwardedRequestObserver<'_> {
     fn drop(&mut self) {
         let ended = FinishedRequest {
             method: self.method,
@@ -73,12 +73,12 @@ impl Drop for ForwardObserver<'_> {
             duration: self.started.elapsed(),
             forwarded: true,
         };
-        report_request(self.calls, &ended, self.trace, &self.timeline);
+        log_and_trace_request(self.calls, &ended, self.trace, &self.timeline);
     }
 }
 
 /// Logs a request if it was slow, and exports its spans if its trace is sampled.
-fn report_request(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
+fn log_and_trace_request(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
     // Metrics count a forwarded request only on the node that received it from the client.
     if calls
         .slow_requests
@@ -232,7 +232,7 @@ impl<'a> CallObserver<'a> {
             duration: took,
             forwarded: false,
         };
-        report_request(self.calls, &ended, trace, &self.timeline);
+        log_and_trace_request(self.calls, &ended, trace, &self.timeline);
     }
 }
 

@@ -38,7 +38,7 @@ use holdfast_types::Millis;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-pub use self::alarm::condition;
+pub use self::alarm::alarm_condition;
 pub(crate) use self::archiver::archive_final_log;
 pub use self::archiver::archive_log;
 pub use self::full::make_full_backups;
@@ -197,7 +197,7 @@ pub(super) fn read_key(path: &std::path::Path) -> Result<Key, BackupError> {
 
 /// The interval between two full backups. If periodic full backups are turned off, this is a
 /// hundred years.
-fn full_interval(section: &BackupSection) -> Duration {
+fn full_backup_interval(section: &BackupSection) -> Duration {
     match section.full_interval_hours {
         0 => Duration::from_secs(100 * 365 * 86_400),
         hours => Duration::from_secs(hours * 3_600),
@@ -215,7 +215,7 @@ async fn open_backup_location(backups: &Backups, section: &BackupSection, priori
     loop {
         match backups.location(&section.place) {
             Ok(place) => return place.with_workers(workers),
-            Err(error) => backups.archive.note_log_problem(Some(error.into())),
+            Err(error) => backups.archive.record_archiving_problem(Some(error.into())),
         }
         tokio::time::sleep(Duration::from_secs(section.log_interval_seconds)).await;
     }
@@ -237,7 +237,7 @@ impl ArchiveStatus {
     }
 
     /// Records the result of the last check of the archive. Logs the first error of a series.
-    fn note_log_problem(&self, problem: Option<Problem>) {
+    fn record_archiving_problem(&self, problem: Option<Problem>) {
         let mut state = self.lock();
         // `Purged` is not logged: after a snapshot, the log normally lacks old entries for a while.
         if let (None, Some(problem @ (Problem::Backup(_) | Problem::NoKey))) = (&state.log_problem, &problem)
@@ -248,7 +248,7 @@ impl ArchiveStatus {
     }
 
     /// Remembers the digest of the state after the entry at `index`.
-    fn note_digest(&self, index: u64, digest: [u8; 16]) {
+    fn remember_state_digest(&self, index: u64, digest: [u8; 16]) {
         let mut state = self.lock();
         let digests = &mut state.digests;
         if digests.back().is_none_or(|(last, _)| *last < index) {
@@ -260,7 +260,7 @@ impl ArchiveStatus {
     }
 
     /// The last known state digest among the entries from `first` to `last`, with its log index.
-    fn last_digest(&self, first: u64, last: u64) -> Option<(u64, [u8; 16])> {
+    fn last_state_digest_between(&self, first: u64, last: u64) -> Option<(u64, [u8; 16])> {
         let state = self.lock();
         let digests = &state.digests;
         let later = digests.partition_point(|(index, _)| *index <= last);
@@ -269,7 +269,7 @@ impl ArchiveStatus {
     }
 
     /// Notes the file with the newest entry in the archive.
-    fn note_newest_file(&self, file: Option<&LogFile>) {
+    fn record_newest_archive_file(&self, file: Option<&LogFile>) {
         let mut state = self.lock();
         if state.newest.as_ref() != file {
             (state.newest, state.newest_since) = (file.cloned(), Some(Instant::now()));
@@ -277,8 +277,8 @@ impl ArchiveStatus {
     }
 
     /// Notes how far the log is archived, and forgets the digests up to there.
-    fn note_archived(&self, end: &LogFile, is_archiver: bool) {
-        self.note_newest_file(Some(end));
+    fn record_archived_through(&self, end: &LogFile, is_archiver: bool) {
+        self.record_newest_archive_file(Some(end));
         let mut state = self.lock();
         state.digests.retain(|(noted, _)| *noted > end.last);
         state.end = Some(end.clone());
@@ -296,10 +296,10 @@ pub fn update_digest_and_gauges(backups: &Backups) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };
-    metrics::gauge!(BACKUP_INTERVAL_SECONDS).set(full_interval(section).as_secs_f64());
+    metrics::gauge!(BACKUP_INTERVAL_SECONDS).set(full_backup_interval(section).as_secs_f64());
     let (index, state) = backups.shard.group.applied();
-    backups.archive.note_digest(index, state.digest);
-    alarm::track_lateness(backups, Duration::from_secs(section.log_interval_seconds));
+    backups.archive.remember_state_digest(index, state.digest);
+    alarm::track_archive_lateness(backups, Duration::from_secs(section.log_interval_seconds));
     let until = backups.archived_until();
     let age_ms = until.map(|until| backups.shard.steady_now().0.saturating_sub(until.0));
     let age_s = age_ms.map_or(f64::INFINITY, |age_ms| {
@@ -316,9 +316,9 @@ mod tests {
     fn the_last_digest_within_a_file_is_found() {
         let backups = ArchiveStatus::default();
         for index in [3, 3, 7, 12] {
-            backups.note_digest(index, [index as u8; 16]);
+            backups.remember_state_digest(index, [index as u8; 16]);
         }
-        let found = |first, last| backups.last_digest(first, last).map(|(index, _)| index);
+        let found = |first, last| backups.last_state_digest_between(first, last).map(|(index, _)| index);
         assert_eq!(found(1, 2), None);
         assert_eq!(found(1, 9), Some(7));
         assert_eq!(found(8, 11), None);
@@ -329,7 +329,7 @@ mod tests {
             last_term: 1,
             time: Millis(1),
         };
-        backups.note_archived(&end, true);
+        backups.record_archived_through(&end, true);
         assert_eq!(found(1, 9), None);
         assert_eq!(found(1, 12), Some(12));
     }

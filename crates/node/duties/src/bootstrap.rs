@@ -52,7 +52,7 @@ pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
                 // The first keys are stored with the realm, so that no secret is ever stored
                 // unencrypted. If the root key cannot be used, the alarm says why, and this task
                 // retries.
-                mutation.extend(privacy::keys::initial_keys(&writer.shard).await?);
+                mutation.extend(privacy::keys::initial_keys_mutation(&writer.shard).await?);
             }
             let created = writer.change("the realm", ReadFreshness::Applied, |view| {
                 Ok(match realms::is_bootstrapped(&writer.shard, &**view)? {

@@ -23,9 +23,9 @@ use holdfast_wire::v1;
 /// How often the certificate files are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the list of revoked certificates is applied to the connections with other nodes.
-const REVOCATION_INTERVAL: Duration = Duration::from_millis(200);
+const REVOCATION_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Maximum number of clients that an alarm names.
-const CLIENTS_NAMED_MAX: usize = 5;
+const CLIENTS_PER_ALARM_MAX: usize = 5;
 
 /// Loads the configured certificates as at startup, and verifies this node's certificate the way
 /// other nodes and clients will.
@@ -111,7 +111,7 @@ async fn poll_revocations(shard: &Shard, tls: &Tls) {
                 reconnect_peers(shard, tls);
             }
         }
-        tokio::time::sleep(REVOCATION_INTERVAL).await;
+        tokio::time::sleep(REVOCATION_POLL_INTERVAL).await;
     }
 }
 
@@ -145,7 +145,7 @@ async fn poll_files(shard: &Shard, tls: &Tls) {
 }
 
 /// The alarms about certificates.
-pub fn conditions(node: &Node) -> Vec<Condition> {
+pub fn alarm_conditions(node: &Node) -> Vec<Condition> {
     let Some(tls) = &node.tls else { return Vec::new() };
     let mut found = Vec::new();
     let mut raise = |kind, what| {
@@ -164,8 +164,8 @@ pub fn conditions(node: &Node) -> Vec<Condition> {
         raise(v1::AlarmKind::CertificateExpires, what);
     }
     let mut clients = tls.expiring_clients(node.clock.now());
-    if clients.len() > CLIENTS_NAMED_MAX {
-        let more = clients.split_off(CLIENTS_NAMED_MAX).len();
+    if clients.len() > CLIENTS_PER_ALARM_MAX {
+        let more = clients.split_off(CLIENTS_PER_ALARM_MAX).len();
         clients.push(format!("{more} more expire later"));
     }
     if !clients.is_empty() {

@@ -41,7 +41,7 @@ const READ_BATCH_ROWS: usize = 4;
 /// Roughly the most items that the cleanups in one log entry remove. Other writes wait behind it.
 const ITEMS_PER_LOG_ENTRY_MAX: usize = 128;
 /// The most log entries that an urgent (unthrottled) cleanup step has in flight.
-const URGENT_LOG_ENTRIES_MAX: usize = 64;
+const UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX: usize = 64;
 /// How long item cleanups may run before the task looks for other due changes again.
 const TIME_SLICE: Duration = Duration::from_secs(1);
 /// The pause before deferred changes are retried.
@@ -49,7 +49,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Executes all due changes. Each round covers all buckets, so new deadlines in the first buckets
 /// do not starve the last ones. A cleanup of many items alternates with the other changes.
-pub async fn execute_all_due(calls: &Calls, task: &Task) -> Result<(), Failure> {
+pub async fn execute_all_due_changes(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     while run_due_round(calls, task, &mut pace).await? {}
     Ok(())
@@ -91,12 +91,12 @@ async fn run_due_round(calls: &Calls, task: &Task, pace: &mut CleanupPacer) -> R
     Ok(unfinished)
 }
 
-fn is_cleanup(row: &DueRow) -> bool {
+fn is_item_cleanup(row: &DueRow) -> bool {
     matches!(row.action.value, DueAction::TidyItems | DueAction::ExpireItems)
 }
 
 /// How many items a cleanup request removes, and whether the cleanup needs more steps after it.
-fn cleanup_size_and_has_more(request: &Request) -> (usize, bool) {
+fn removal_count_and_has_more(request: &Request) -> (usize, bool) {
     match &request.operation {
         Operation::Tidy(step) => (step.places.len(), step.through.is_some()),
         Operation::Expire(step) => (step.entries.len(), step.has_more),
@@ -114,20 +114,20 @@ async fn execute_due_changes(
 ) -> Result<bool, Failure> {
     let began = Instant::now();
     // Only item cleanups may bypass the throttle, so sort them apart from the other changes.
-    due.sort_by_key(is_cleanup);
+    due.sort_by_key(is_item_cleanup);
     while !due.is_empty() && began.elapsed() < TIME_SLICE {
         let (mut rest, mut unfinished) = (&due[..], Vec::new());
         while let Some(first) = rest.first() {
             let urgent = pace
                 .begin_step(calls.writer.items_written())
-                .filter(|_| is_cleanup(first));
+                .filter(|_| is_item_cleanup(first));
             let rows;
             (rows, rest) = rest.split_at(urgent.unwrap_or(CHANGES_PER_ENTRY).min(rest.len()));
             // All items that belong directly to a realm, not to an account, share one cleanup. So a
             // single cleanup may need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished.extend(
-                budget::run_unthrottled_if(urgent.is_some(), run_step(calls, task, pace, rows, steps))
+                budget::run_unthrottled_if(urgent.is_some(), run_step_of_due_changes(calls, task, pace, rows, steps))
                     .await?,
             );
         }
@@ -147,22 +147,22 @@ struct DueBatch {
 
 /// Executes one step of each scheduled change. Returns the deadline rows of the item cleanups that
 /// need more steps.
-async fn run_step(
+async fn run_step_of_due_changes(
     calls: &Calls,
     task: &Task,
     pace: &mut CleanupPacer,
     rows: &[DueRow],
     steps: usize,
 ) -> Result<Vec<DueRow>, Failure> {
-    let entries = build_entries(calls, task, rows, steps).await?;
+    let entries = build_due_batches(calls, task, rows, steps).await?;
     let cleanups = rows.len().max(entries.iter().map(|entry| entry.rows.len()).sum());
     let items = entries.iter().map(|entry| entry.items).sum();
     let at_once = if budget::is_urgent() {
-        URGENT_LOG_ENTRIES_MAX
+        UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX
     } else {
         1
     };
-    let executed = stream::iter(entries).map(|entry| execute_entry(calls, task, entry));
+    let executed = stream::iter(entries).map(|entry| execute_due_batch(calls, task, entry));
     let unfinished = executed.buffered(at_once).try_concat().await?;
     pace.end_step(cleanups, items);
     Ok(unfinished)
@@ -170,7 +170,7 @@ async fn run_step(
 
 /// Builds the requests for these scheduled changes, grouped into log entries. Deletes the deadline
 /// rows of changes that have nothing left to do.
-async fn build_entries(
+async fn build_due_batches(
     calls: &Calls,
     task: &Task,
     rows: &[DueRow],
@@ -180,7 +180,7 @@ async fn build_entries(
     let read = rows.chunks(READ_BATCH_ROWS).map(<[DueRow]>::to_vec).map(|rows| {
         task.read(move |input| {
             let now = input.state.stamp.era().at(input.safe_time);
-            let request = |row| due_requests(&input.shard, &input.view, row, now, steps);
+            let request = |row| requests_for_due_change(&input.shard, &input.view, row, now, steps);
             rows.iter().map(request).collect::<Result<Vec<_>, _>>()
         })
     });
@@ -196,7 +196,7 @@ async fn build_entries(
                 entry.items < ITEMS_PER_LOG_ENTRY_MAX && entry.rows.len() < CHANGES_PER_ENTRY
             };
             let mut entry = entries.pop_if(has_room).unwrap_or_default();
-            entry.items += cleanup_size_and_has_more(&request).0;
+            entry.items += removal_count_and_has_more(&request).0;
             entry.rows.push(row.clone());
             entry.requests.push(request);
             entries.push(entry);
@@ -211,11 +211,11 @@ async fn build_entries(
 
 /// Executes one batch of scheduled changes as one log entry. Returns the deadline rows of the item
 /// cleanups that need more steps.
-async fn execute_entry(calls: &Calls, task: &Task, entry: DueBatch) -> Result<Vec<DueRow>, Failure> {
+async fn execute_due_batch(calls: &Calls, task: &Task, entry: DueBatch) -> Result<Vec<DueRow>, Failure> {
     let DueBatch { rows, requests, .. } = entry;
     let has_more: Vec<bool> = requests
         .iter()
-        .map(|request| cleanup_size_and_has_more(request).1)
+        .map(|request| removal_count_and_has_more(request).1)
         .collect();
     let _step_permit = task.acquire_step_permit().await;
     let call = Call::internal(PROPOSAL_TIMEOUT);
@@ -245,7 +245,7 @@ fn record_result(
         Ok(_) if action == DueAction::PurgeAccount => {
             reached!("background.purged");
             metrics::counter!(PURGED_ACCOUNTS_TOTAL).increment(1);
-            audit::record_due_purge(calls, call, row.realm, &row.key.subject);
+            audit::record_scheduled_purge(calls, call, row.realm, &row.key.subject);
         }
         Ok(_) => {}
         // Both errors end by themselves: an account merge soon finishes moving items, and the purge
@@ -269,7 +269,7 @@ fn record_result(
 
 /// Builds at most `steps` requests that execute a scheduled account change. Returns none if its
 /// realm or its items are gone.
-fn due_requests(
+fn requests_for_due_change(
     shard: &Shard,
     view: &Arc<dyn View>,
     row: &DueRow,

@@ -38,13 +38,13 @@ enum FenceStatus {
 
 /// Checks once, before the node serves, whether a restore has fenced (replaced) this cluster.
 pub async fn check_at_start(shard: &Shard) {
-    // The polling task `watch` checks again later, and reports any error.
+    // The polling task `poll_for_fence` checks again later, and reports any error.
     drop(tokio::time::timeout(STARTUP_CHECK_TIMEOUT, read_fence(shard, &mut None)).await);
 }
 
 /// Polls the backup location for a restore's fence as long as the node runs. The leader stores any
 /// change in the replicated state.
-pub async fn watch(writer: Arc<Writer>) {
+pub async fn poll_for_fence(writer: Arc<Writer>) {
     let shard = &writer.shard;
     let pause = POLL_PAUSE_MAX.min(shard.node.config.ledger_interval());
     let (mut place, mut polled, mut has_failed) = (None, None::<Instant>, false);
@@ -110,7 +110,7 @@ async fn store_fence(writer: &Writer, found: &FenceStatus) {
 
 /// The alarm that a restore has fenced this cluster (stopped its writes to replace it), or may
 /// have.
-pub fn condition(shard: &Shard) -> Option<Condition> {
+pub fn alarm_condition(shard: &Shard) -> Option<Condition> {
     let doubt = shard.fence.lock().doubt.clone();
     let what = match shard.successor() {
         Some(successor) => format!(

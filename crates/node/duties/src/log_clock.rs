@@ -32,13 +32,13 @@ use holdfast_wire::v1;
 use super::{LOG_CLOCK_TICK, PROPOSAL_TIMEOUT, propose};
 
 /// While writes are queued, the log clock may lag by this much before a tick is proposed.
-const BUSY_TICK_INTERVAL: Duration = Duration::from_secs(10);
+const TICK_INTERVAL_UNDER_LOAD: Duration = Duration::from_secs(10);
 /// The longest outage that is confirmed automatically, in milliseconds. A longer one needs an
 /// operator.
 const AUTO_CONFIRMED_OUTAGE_MS_MAX: u64 = 86_400_000;
 
 /// The leader's current readings of the wall clock, the steady time and the log clock.
-struct ClockState<'s> {
+struct ClockReadings<'s> {
     shard: &'s Shard,
     log: Stamp,
     steady: SteadyTimeReading,
@@ -62,15 +62,15 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
         // clocks were last compared.
         shard.advance_time();
     }
-    let now = ClockState::of(shard)?;
+    let now = ClockReadings::of(shard)?;
     let (steady, recorded) = (now.steady, &now.record.value);
     let (apart, _) = shard.node.steady_time.drift_duration_and_start(now.log);
     let has_lasted =
         steady.leap_ms() > 0 && apart >= CLOCK_JUMP_IGNORED_FOR && now.wall_time() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.jump_forward(!steady.is_witnessed).await
-    } else if now.can_set_back() && shard.has(Feature::ClockCorrection) {
-        now.set_back(Millis(u64::MAX), false).await
+    } else if now.can_set_log_clock_back() && shard.has(Feature::ClockCorrection) {
+        now.set_log_clock_back(Millis(u64::MAX), false).await
     } else if (1..=now.log.millis().0).contains(&recorded.confirm_time_ms) && steady.apart_ms == 0 {
         now.confirm_jump().await
     } else {
@@ -83,12 +83,12 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
 /// A tick (a log entry that only advances the clock) invalidates the entry that the sequencer is
 /// building. On an overloaded machine, where building takes seconds, ticks would keep all large
 /// entries from taking effect. So ticks are rarer while writes are queued.
-async fn tick(writer: &Writer, now: &ClockState<'_>) -> Result<(), Failure> {
+async fn tick(writer: &Writer, now: &ClockReadings<'_>) -> Result<(), Failure> {
     let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
     if Duration::from_millis(behind)
         >= if is_busy {
-            BUSY_TICK_INTERVAL
+            TICK_INTERVAL_UNDER_LOAD
         } else {
             LOG_CLOCK_TICK
         }
@@ -105,14 +105,14 @@ pub async fn confirm_wall_clocks(
     deadline: Deadline,
 ) -> Result<ConfirmedClockChange, Failure> {
     let shard = &*writer.shard;
-    let mut now = ClockState::of(shard)?;
+    let mut now = ClockReadings::of(shard)?;
     let set_back_ms = now.steady.backward_jump_ms();
     if set_back_ms > 0 {
         feature_level::ensure_feature(writer, Feature::ClockCorrection, deadline).await?;
         // While the log clock was ahead, the deduplication records of requests up to this time may
         // have been deleted as expired. So older request IDs must be refused.
         let floor = now.wall_time().plus(CLOCK_SKEW_MS_MAX);
-        now.set_back(floor, true).await?;
+        now.set_log_clock_back(floor, true).await?;
         return Ok(ConfirmedClockChange {
             leap_ms: 0,
             set_back_ms,
@@ -120,7 +120,7 @@ pub async fn confirm_wall_clocks(
     }
     if now.steady.leap_ms() > 0 {
         now.jump_forward(false).await?;
-        now = ClockState::of(shard)?;
+        now = ClockReadings::of(shard)?;
     }
     let leap_ms = now.record.value.unconfirmed_ms;
     if leap_ms > 0 {
@@ -129,11 +129,11 @@ pub async fn confirm_wall_clocks(
     Ok(ConfirmedClockChange { leap_ms, set_back_ms })
 }
 
-impl<'s> ClockState<'s> {
+impl<'s> ClockReadings<'s> {
     fn of(shard: &'s Shard) -> Result<Self, Failure> {
         let view = shard.group.view();
         let log = shard.machine_state_in(&*view)?.stamp;
-        Ok(ClockState {
+        Ok(ClockReadings {
             shard,
             log,
             steady: shard.steady_time_at(log),
@@ -148,7 +148,7 @@ impl<'s> ClockState<'s> {
 
     /// Whether the wall clocks were corrected after an unconfirmed forward jump, so that the log
     /// clock can be set back.
-    fn can_set_back(&self) -> bool {
+    fn can_set_log_clock_back(&self) -> bool {
         let unconfirmed_ms = self.record.value.unconfirmed_ms;
         unconfirmed_ms > 0
             && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.backward_jump_ms())
@@ -170,7 +170,7 @@ impl<'s> ClockState<'s> {
         }
         record.unconfirmed_ms += leap_ms;
         record.confirm_time_ms = match may_be_outage && !waits_for_operator {
-            true => auto_confirm_time_ms(record.unconfirmed_ms, wall),
+            true => jump_auto_confirm_time_ms(record.unconfirmed_ms, wall),
             false => 0,
         };
         self.propose(Body::Mutate(self.record.overwrite()), wall).await?;
@@ -195,7 +195,7 @@ impl<'s> ClockState<'s> {
 
     /// Sets the log clock back to the wall clocks. `floor` becomes the earliest creation time that
     /// a request ID may have.
-    async fn set_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
+    async fn set_log_clock_back(self, floor: Millis, is_confirmed: bool) -> Result<(), Failure> {
         reached!("clock.set-back");
         let (era, wall, by_ms) = (self.log.era(), self.wall_time(), self.steady.backward_jump_ms());
         let Some(next) = era.next().map(|next| next.at(wall)) else {
@@ -214,7 +214,7 @@ impl<'s> ClockState<'s> {
         match record.value.unconfirmed_ms.saturating_sub(by_ms) {
             rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
                 (record.value.unconfirmed_ms, record.value.since_stamp) = (rest_ms, next.0);
-                record.value.confirm_time_ms = auto_confirm_time_ms(rest_ms, wall);
+                record.value.confirm_time_ms = jump_auto_confirm_time_ms(rest_ms, wall);
             }
             _ => record.value.confirm(),
         }
@@ -247,7 +247,7 @@ impl<'s> ClockState<'s> {
 
 /// The time at which the clock jump after an outage of this length is confirmed automatically.
 /// Returns 0 if only an operator can confirm it.
-fn auto_confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
+fn jump_auto_confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
     match outage_ms <= AUTO_CONFIRMED_OUTAGE_MS_MAX {
         true => wall.plus(TIME_SERVER_WAIT_MS).0,
         false => 0,
@@ -255,11 +255,11 @@ fn auto_confirm_time_ms(outage_ms: u64, wall: Millis) -> u64 {
 }
 
 /// The alarm while the cluster's time is in doubt. Only the leader knows enough to raise it.
-pub fn condition(shard: &Shard) -> Option<Condition> {
+pub fn alarm_condition(shard: &Shard) -> Option<Condition> {
     const DEFERRED_WORK_TEXT: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
                         and backups";
     const CONFIRM_HINT: &str = "run `holdfast cluster confirm-time`";
-    let now = ClockState::of(shard).ok().filter(|_| shard.leadership().is_me)?;
+    let now = ClockReadings::of(shard).ok().filter(|_| shard.leadership().is_me)?;
     let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
     let what = if steady.backward_jump_ms() > 0 {
         let upgrade = match shard.has(Feature::ClockCorrection) {

@@ -18,10 +18,10 @@ const DAY_MS: u64 = 86_400_000;
 const IMPORT_IDLE_MS: u64 = 30 * DAY_MS;
 
 /// Maximum number of imports deleted in one step.
-const IMPORTS_MAX: usize = 200;
+const IMPORTS_DELETED_PER_STEP_MAX: usize = 200;
 
 /// Maximum number of rows of the audit log deleted in one step.
-const AUDIT_ROWS_MAX: usize = 500;
+const AUDIT_ROWS_DELETED_PER_STEP_MAX: usize = 500;
 
 /// Deletes the audit records that are too old, or that exceed the size limit of their kind.
 pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
@@ -34,8 +34,8 @@ pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
                 return Ok(None);
             }
             let oldest = input.safe_time.minus(days * DAY_MS);
-            let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_MAX)?;
-            *is_done = writes.len() < AUDIT_ROWS_MAX;
+            let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_DELETED_PER_STEP_MAX)?;
+            *is_done = writes.len() < AUDIT_ROWS_DELETED_PER_STEP_MAX;
             Ok((!writes.is_empty()).then(|| {
                 ScanStep::write(Mutation {
                     writes,
@@ -68,7 +68,7 @@ pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
     }
     task.scan((), |input, ()| {
         let before = input.safe_time.minus(IMPORT_IDLE_MS);
-        Ok(schema::import::forget(&*input.view, before, IMPORTS_MAX)?.map(ScanStep::write))
+        Ok(schema::import::forget(&*input.view, before, IMPORTS_DELETED_PER_STEP_MAX)?.map(ScanStep::write))
     })
     .await
 }

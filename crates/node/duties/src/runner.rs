@@ -32,7 +32,7 @@ use self::report::TaskReport;
 use super::{LOG_CLOCK_TICK, PROPOSAL_TIMEOUT};
 
 /// A scan fails if one of its steps conflicts with concurrent writes this many times.
-const CONFLICTS_MAX: u32 = 100;
+const CONFLICTS_PER_STEP_MAX: u32 = 100;
 
 /// The background tasks of a node.
 #[derive(Default)]
@@ -65,17 +65,17 @@ impl Tasks {
     pub fn status(&self) -> Vec<v1::DutyStatus> {
         let all = self.0.lock();
         all.iter()
-            .filter(|task| task.runs_here())
+            .filter(|task| task.should_run_on_this_node())
             .map(|task| task.report.lock().to_message())
             .collect()
     }
 
     /// Sets the gauges, and returns the alarm about stuck tasks.
-    pub fn condition(&self) -> Option<Condition> {
+    pub fn alarm_condition(&self) -> Option<Condition> {
         let mut stuck = Vec::new();
         for task in self.0.lock().iter() {
             let mut report = task.report.lock();
-            if !task.runs_here() {
+            if !task.should_run_on_this_node() {
                 report.clear_failures();
             }
             report.set_gauges();
@@ -163,7 +163,7 @@ impl ScanStep {
 }
 
 impl Task {
-    fn runs_here(&self) -> bool {
+    fn should_run_on_this_node(&self) -> bool {
         self.runs_on == RunsOn::EveryNode || (self.shard.leadership().is_me && !self.is_fenced())
     }
 
@@ -268,7 +268,7 @@ impl Task {
         next: impl Fn(&StepInput, &mut P) -> Result<Option<ScanStep>, EngineError> + Clone + Send + 'static,
     ) -> Result<P, Failure> {
         let (term, mut conflicts) = (proposal::leader_term(&self.shard)?, 0);
-        while conflicts < CONFLICTS_MAX {
+        while conflicts < CONFLICTS_PER_STEP_MAX {
             let _step_permit = self.acquire_step_permit().await;
             if proposal::leader_term(&self.shard)? != term {
                 return Err(self.shard.not_leader());

@@ -16,7 +16,7 @@ use crate::privacy;
 
 /// If the final archiving takes longer than this, the node logs what the operator should do. It
 /// logs early, because a supervisor with a short grace period may kill it before the deadline.
-const SLOW_WARNING_DELAY: Duration = Duration::from_secs(5);
+const SLOW_ARCHIVING_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A backup location that does not answer must not keep a node from starting.
 const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between two checks that the backup location does not list this node as
@@ -30,13 +30,13 @@ const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// and then reads the shutdown records. So the restore sees that the node runs, or the node sees
 /// the fence.
 pub async fn withdraw_stop_record_at_start(shard: &Shard) {
-    // `keep_stop_record_withdrawn` tries again, and reports a failure.
+    // `withdraw_stop_record_periodically` tries again, and reports a failure.
     drop(timeout(STARTUP_CHECK_TIMEOUT, withdraw_stop_record(shard)).await);
 }
 
 /// Keeps checking that the backup location does not list this running node as stopped, and
 /// withdraws any such record. One check is not enough, because the folder may be mounted late.
-pub async fn keep_stop_record_withdrawn(shard: Arc<Shard>) {
+pub async fn withdraw_stop_record_periodically(shard: Arc<Shard>) {
     let mut has_failed = false;
     loop {
         sleep(POLL_PAUSE_MAX.min(shard.node.config.ledger_interval())).await;
@@ -82,7 +82,7 @@ pub async fn archive_remaining_log(shard: &Arc<Shard>, backups: &Arc<Backups>, d
         );
     };
     let mut storing = pin!(archive_before_deadline(shard, backups, location, deadline));
-    let stored = match timeout(SLOW_WARNING_DELAY, &mut storing).await {
+    let stored = match timeout(SLOW_ARCHIVING_WARNING_DELAY, &mut storing).await {
         Ok(stored) => stored,
         Err(_) => {
             let left_s = deadline.saturating_duration_since(Instant::now()).as_secs();

@@ -12,7 +12,7 @@ use super::fraction_of_accounts_before;
 use super::runner::{ScanStep, Task};
 
 /// The most accounts whose storage usage one migration step counts.
-const STEP_ACCOUNTS: usize = 256;
+const ACCOUNTS_PER_BACKFILL_STEP: usize = 256;
 
 /// Adds the missing lookup rows for passkeys that earlier releases stored. See [`passkey_sweep`].
 pub async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
@@ -45,7 +45,7 @@ pub async fn backfill_storage_usage(task: &Task) -> Result<(), Failure> {
     };
     let counted = task.scan((None::<AccountId>, Usage::default()), move |_, (last, sum)| {
         let after = last.take();
-        for account in schema::account::accounts_after(&*view, &realm, after.as_ref()).take(STEP_ACCOUNTS) {
+        for account in schema::account::accounts_after(&*view, &realm, after.as_ref()).take(ACCOUNTS_PER_BACKFILL_STEP) {
             let account = account?.value;
             *sum = *sum + usage_of(&account);
             *last = Some(account.id);

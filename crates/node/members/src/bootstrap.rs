@@ -24,7 +24,7 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 
 use super::Members;
-use super::initial_members::{self, InitError, require_empty_seeds, unfinished_bootstrap};
+use super::initial_members::{self, InitError, require_empty_seeds, unfinished_bootstrap_error};
 use super::joining::{has_data, has_joined};
 use super::zones::voters;
 
@@ -32,14 +32,14 @@ use super::zones::voters;
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The pause before the backup location is queried again. It is long, because object stores charge
 /// for each request.
-const BACKUP_LOCATION_RETRY: Duration = Duration::from_secs(5);
+const BACKUP_LOCATION_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// How long the backup location may take to answer.
 const BACKUP_LOCATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a node waits for other nodes before it raises an alarm.
 const ALARM_DELAY: Duration = Duration::from_secs(10);
 /// The delay of the alarm on a node that is not an initial member. An operator may be about to add
 /// it.
-const ALARM_DELAY_UNTIL_ADDED: Duration = Duration::from_secs(600);
+const NOT_ADDED_ALARM_DELAY: Duration = Duration::from_secs(600);
 /// How long a new node listens for calls from members. Running members call it within this time
 /// after its start.
 const MEMBER_CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,12 +64,12 @@ pub async fn try_bootstrap_at_start(shard: &Shard) -> Result<(), StartError> {
         return Ok(());
     }
     if lacks_peers_to_rejoin(config) && config.cluster.found == Found::AtFirstStart {
-        listen_for_members(shard).await?;
+        wait_for_call_from_member(shard).await?;
     }
     // The backup location may be slow to answer, so it is not queried at startup.
     // `wait_until_joined` queries it later.
     let result = match config.ledger_place() {
-        Some(_) => initial_members::require_all_empty(shard).await.map(drop),
+        Some(_) => initial_members::require_all_members_empty(shard).await.map(drop),
         None => bootstrap(shard, BootstrapTrigger::Configured).await,
     };
     match result {
@@ -86,7 +86,7 @@ fn lacks_peers_to_rejoin(config: &Config) -> bool {
 
 /// Waits briefly for a call from a member of an existing cluster. A node that knows no other node's
 /// address has no other way to learn that the cluster exists.
-async fn listen_for_members(shard: &Shard) -> Result<(), StartError> {
+async fn wait_for_call_from_member(shard: &Shard) -> Result<(), StartError> {
     let has_failed = tokio::time::timeout(MEMBER_CALL_TIMEOUT, shard.node.fatal.wait())
         .await
         .is_ok();
@@ -118,7 +118,7 @@ async fn wait_until_added(members: &Members) {
         if is_alone && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!(why, "this node has no data and is waiting");
         }
-        let is_late = is_alone && began.elapsed() >= ALARM_DELAY_UNTIL_ADDED;
+        let is_late = is_alone && began.elapsed() >= NOT_ADDED_ALARM_DELAY;
         *members.bootstrap_error.lock() = is_late.then(|| why.to_owned());
     }
 }
@@ -137,7 +137,7 @@ pub async fn wait_until_joined(members: Arc<Members>) {
         };
         let pause = match result {
             Err(InitError::KnownToBackupLocation(_) | InitError::BackupLocationUnreachable(_)) => {
-                BACKUP_LOCATION_RETRY
+                BACKUP_LOCATION_RETRY_PAUSE
             }
             _ => RETRY_PAUSE,
         };
@@ -185,11 +185,11 @@ pub async fn init_cluster(
 /// The initial members are asked twice, because one round of answers is not a consistent snapshot.
 /// A member that is still empty in the second round was empty throughout the first.
 async fn bootstrap(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
-    let first = initial_members::require_all_empty(shard).await?;
+    let first = initial_members::require_all_members_empty(shard).await?;
     if !planted!("founds-again") {
-        require_unknown_cluster(shard, trigger).await?;
+        require_no_existing_cluster(shard, trigger).await?;
     }
-    if initial_members::require_all_empty(shard).await? != first {
+    if initial_members::require_all_members_empty(shard).await? != first {
         return Err(InitError::Nodes(
             "an initial member has just changed its data directory".to_owned(),
         ));
@@ -199,7 +199,7 @@ async fn bootstrap(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitE
 
 /// Checks that the bootstrap is allowed, and that the cluster does not exist yet: no member has
 /// called this node, and no seed node or backup location knows the cluster.
-async fn require_unknown_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
+async fn require_no_existing_cluster(shard: &Shard, trigger: BootstrapTrigger) -> Result<(), InitError> {
     let config = &shard.node.config;
     if let Some(node) = shard.group.caller_from_other_cluster() {
         return Err(InitError::Exists(format!("node {node}")));
@@ -254,7 +254,7 @@ async fn init_membership(shard: &Shard, directories: &BTreeMap<NodeId, Directory
             tracing::info!("this node has stored the first membership of a new cluster");
             Ok(())
         }
-        Err(InitializeError::AlreadyInitialized) => Err(unfinished_bootstrap(&[shard.node.id()])),
+        Err(InitializeError::AlreadyInitialized) => Err(unfinished_bootstrap_error(&[shard.node.id()])),
         Err(InitializeError::Refused(why) | InitializeError::Stopped(why)) => {
             Err(StartError::Found(shard.node.fatal.reason().unwrap_or(why)).into())
         }
@@ -262,7 +262,7 @@ async fn init_membership(shard: &Shard, directories: &BTreeMap<NodeId, Directory
 }
 
 /// The alarms about a cluster that is not bootstrapped, was bootstrapped twice, or could be.
-pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item = Condition> {
+pub fn alarm_conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item = Condition> {
     let obstacle = members.bootstrap_error.lock().clone();
     let waits = obstacle.filter(|_| !has_data(&members.shard));
     let two = members
@@ -278,7 +278,7 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
         (v1::AlarmKind::TwoClusters, two.map(|two| two.to_string())),
         (
             v1::AlarmKind::MayFoundAgain,
-            empty_disk_risk(&members.node.config, voters(status).count()),
+            disk_loss_risk_text(&members.node.config, voters(status).count()),
         ),
     ];
     found.into_iter().filter_map(|(kind, what)| {
@@ -291,7 +291,7 @@ pub fn conditions(members: &Members, status: &GroupStatus) -> impl Iterator<Item
 }
 
 /// Describes what would go wrong if this node lost its disk and restarted with these settings.
-fn empty_disk_risk(config: &Config, voters: usize) -> Option<String> {
+fn disk_loss_risk_text(config: &Config, voters: usize) -> Option<String> {
     let initial = config.cluster.initial_members.len();
     // Only a bucket reliably shows that the cluster exists. A backup directory may be unmounted
     // together with the data disk, and then looks unused.

@@ -18,7 +18,7 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
 use super::messages::{self, from_message, membership, to_message};
-use super::refusals::{change_error, promotion_error, require_member, stale_membership_error};
+use super::refusals::{membership_change_error, promotion_error, require_member, stale_membership_error};
 use crate::Members;
 use crate::{joining, roster};
 
@@ -97,7 +97,7 @@ async fn add_member(
 ) -> Result<DryRunResult, Failure> {
     let shard = &writer.shard;
     let status = shard.group.status();
-    require_membership_id(&status, &terms)?;
+    require_expected_membership_id(&status, &terms)?;
     let mut location = roster::location(shard, node)?;
     let mut addresses = from_message(addresses);
     match status.members.iter().find(|member| member.id == node) {
@@ -123,7 +123,7 @@ async fn add_member(
         }
     }
     if replaced.is_some_and(|old| is_voter(&status, old)) {
-        require_may_vote(&location, node, "new_node_id")?;
+        require_not_read_replica(&location, node, "new_node_id")?;
     }
     if terms.validate_only {
         return Ok(dry_run_membership(&status, |members| {
@@ -144,7 +144,7 @@ async fn add_member(
     // Store the node's location, which has the read replica flag, before adding the node. Otherwise
     // the leader could mistake a read replica for a standby, and promote it.
     if location != roster::location(shard, node)? {
-        roster::update_record(writer, node, |member| member.location = location.clone()).await?;
+        roster::update_member_record(writer, node, |member| member.location = location.clone()).await?;
     }
     roster::load_locations(shard, Some(node));
     let (group, based_on, until) = (&shard.group, terms.expected_membership_id, call.deadline.at());
@@ -152,7 +152,7 @@ async fn add_member(
         Some(old) => group.add_replacement(node, addresses, old, based_on, until).await,
         None => group.add_learner(node, addresses, based_on, until).await,
     };
-    let id = added.map_err(|error| change_error(shard, error, Reason::MemberExists))?;
+    let id = added.map_err(|error| membership_change_error(shard, error, Reason::MemberExists))?;
     crash_point!("membership.learner-added").await;
     log_change(&terms.actor, &id, &format!("node {node} was added as a learner"));
     Ok(None)
@@ -195,16 +195,16 @@ async fn promote_learner(
     (node, terms): (NodeId, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
-    require_membership_id(&status, &terms)?;
+    require_expected_membership_id(&status, &terms)?;
     require_member(&status, node)?;
     if is_voter(&status, node) && !status.membership_changing() {
         return Ok(None);
     }
     if !is_voter(&status, node) {
-        require_may_vote(&roster::location(shard, node)?, node, "node_id")?;
+        require_not_read_replica(&roster::location(shard, node)?, node, "node_id")?;
     }
     if terms.validate_only {
-        require_quorum_after(shard, call, None, Some(node)).await?;
+        require_quorum_after_change(shard, call, None, Some(node)).await?;
         return Ok(dry_run_membership(&status, |members| {
             for member in members.iter_mut().filter(|member| member.node_id == node) {
                 member.set_role(v1::MemberRole::Voter);
@@ -227,10 +227,10 @@ async fn execute_removal(
     (node, terms): (NodeId, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     let status = writer.shard.group.status();
-    require_membership_id(&status, &terms)?;
+    require_expected_membership_id(&status, &terms)?;
     require_member(&status, node)?;
     if !status.membership_changing() {
-        require_quorum_after(&writer.shard, call, Some(node), None).await?;
+        require_quorum_after_change(&writer.shard, call, Some(node), None).await?;
     }
     if terms.validate_only {
         return Ok(dry_run_membership(&status, |members| {
@@ -242,7 +242,7 @@ async fn execute_removal(
     // consensus, no row can be written, but the ID was then already marked before that change
     // began.
     if !status.membership_changing() {
-        roster::update_record(writer, node, |member| member.retired = true).await?;
+        roster::update_member_record(writer, node, |member| member.retired = true).await?;
     }
     crash_point!("membership.retired-not-removed").await;
     let removed = writer
@@ -251,7 +251,7 @@ async fn execute_removal(
         .remove(node, terms.expected_membership_id, call.deadline.at());
     let id = removed
         .await
-        .map_err(|error| change_error(&writer.shard, error, Reason::QuorumAtRisk))?;
+        .map_err(|error| membership_change_error(&writer.shard, error, Reason::QuorumAtRisk))?;
     log_change(&terms.actor, &id, &format!("node {node} was removed"));
     Ok(None)
 }
@@ -268,7 +268,7 @@ async fn execute_replacement(
         terms,
     } = replace;
     let status = writer.shard.group.status();
-    require_membership_id(&status, &terms)?;
+    require_expected_membership_id(&status, &terms)?;
     let known = |node| status.members.iter().any(|member| member.id == node);
     // Either this request is the retry of a completed one, or the old node was removed before the
     // replacement was complete. In the second case, only the new node's vote is missing.
@@ -294,9 +294,9 @@ async fn execute_replacement(
     }
     let location = roster::location(&writer.shard, new)?;
     if is_voter(&status, old) {
-        require_may_vote(&location, new, "new_node_id")?;
+        require_not_read_replica(&location, new, "new_node_id")?;
     }
-    require_quorum_after(&writer.shard, call, Some(old), Some(new)).await?;
+    require_quorum_after_change(&writer.shard, call, Some(old), Some(new)).await?;
     if terms.validate_only {
         return Ok(dry_run_membership(&status, |members| {
             members.retain(|member| ![old, new].contains(&member.node_id));
@@ -333,7 +333,7 @@ async fn swap_members(
         }
         return execute_removal(writer, call, (old, terms)).await;
     }
-    roster::update_record(writer, old, |member| member.retired = true).await?;
+    roster::update_member_record(writer, old, |member| member.retired = true).await?;
     crash_point!("membership.retired-not-replaced").await;
     let swapped = writer
         .shard
@@ -353,7 +353,7 @@ async fn set_addresses(
     (node, addresses, terms): (NodeId, v1::MemberAddresses, MembershipChangeOptions),
 ) -> Result<DryRunResult, Failure> {
     let status = shard.group.status();
-    require_membership_id(&status, &terms)?;
+    require_expected_membership_id(&status, &terms)?;
     require_member(&status, node)?;
     let addresses = from_message(addresses);
     let is_known = |member: &MemberStatus| member.id == node && member.addresses.same_ports(&addresses);
@@ -385,13 +385,13 @@ async fn set_addresses(
             .set_addresses(node, addresses, terms.expected_membership_id, call.deadline.at());
     let id = changed
         .await
-        .map_err(|error| change_error(shard, error, Reason::MemberExists))?;
+        .map_err(|error| membership_change_error(shard, error, Reason::MemberExists))?;
     log_change(&terms.actor, &id, &format!("node {node} is now at {peer}"));
     Ok(None)
 }
 
 /// Refuses to give a read replica a vote. `field` is the request field with the node's ID.
-pub(super) fn require_may_vote(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
+pub(super) fn require_not_read_replica(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
     if !location.read_replica || planted!("replica-gets-a-vote") {
         return Ok(());
     }
@@ -409,7 +409,7 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
 
 /// Refuses a request whose expected membership ID is not the current one. The consensus layer
 /// checks this again when it makes the change.
-fn require_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) -> Result<(), Failure> {
+fn require_expected_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) -> Result<(), Failure> {
     match &terms.expected_membership_id {
         Some(expected) if *expected != status.membership_id => {
             Err(stale_membership_error(&status.membership_id))
@@ -419,12 +419,12 @@ fn require_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) 
 }
 
 /// Refuses a change after which no quorum of the voters would be reachable.
-async fn require_quorum_after(
+async fn require_quorum_after_change(
     shard: &Shard,
     call: &Call,
     leaves: Option<NodeId>,
     joins: Option<NodeId>,
 ) -> Result<(), Failure> {
     let checked = shard.group.check_quorum(leaves, joins, call.deadline.at()).await;
-    checked.map_err(|error| change_error(shard, error, Reason::QuorumAtRisk))
+    checked.map_err(|error| membership_change_error(shard, error, Reason::QuorumAtRisk))
 }

@@ -96,7 +96,7 @@ impl DigestComparison {
 
 /// Marks this node's state as confirmed if another member had the same state digest. Readers wait
 /// for that confirmation, so this runs for each report, without waiting for slower members.
-pub(crate) fn confirm_if_equal(shard: &Shard, other: &ReplicaReport) {
+pub(crate) fn confirm_state_if_digests_match(shard: &Shard, other: &ReplicaReport) {
     let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
         shard.group.confirm_state(index);
@@ -126,19 +126,19 @@ pub(crate) async fn compare_replicas(
         compare_digests(|index| members.shard.group.digest_after(index), others, &voters)
     };
     let found = compared(&others);
-    if update_disputes(members, &found, &voters).await {
+    if act_on_digest_comparison(members, &found, &voters).await {
         return;
     }
-    let reached = collect_evidence(members, &found, &mut others, &voters).await;
+    let reached = collect_more_digests(members, &found, &mut others, &voters).await;
     let mut found = compared(&others);
     found.agreeing.extend(reached);
-    update_disputes(members, &found, &voters).await;
+    act_on_digest_comparison(members, &found, &voters).await;
 }
 
 /// Acts on a comparison of state digests: stops the node if it is damaged, or updates its
 /// unresolved mismatches (disputes) with other members. Returns `false` if this node needs more
 /// evidence.
-async fn update_disputes(members: &Members, found: &DigestComparison, voters: &VoterSets) -> bool {
+async fn act_on_digest_comparison(members: &Members, found: &DigestComparison, voters: &VoterSets) -> bool {
     if let Some(index) = found.outvoted_at {
         reached!("replicas.outvoted");
         drop(members.shard.engine.condemn(format!(
@@ -179,7 +179,7 @@ async fn update_disputes(members: &Members, found: &DigestComparison, voters: &V
 /// mismatch. A voter that is behind computes the digest that it would reach, which is added to
 /// `others`. For a voter that is ahead, this node checks whether its own log leads to that voter's
 /// digest. Returns the voters that pass this check, with their log indexes.
-async fn collect_evidence(
+async fn collect_more_digests(
     members: &Members,
     found: &DigestComparison,
     others: &mut [ReplicaReport],
@@ -219,7 +219,7 @@ async fn collect_evidence(
 }
 
 /// The alarms about members whose state differs from this node's.
-pub fn conditions(members: &Members) -> Vec<Condition> {
+pub fn alarm_conditions(members: &Members) -> Vec<Condition> {
     let disputes = members.shard.group.disputes();
     let known = members.differing.0.lock();
     let advice = match known.too_far_behind.first() {
@@ -253,7 +253,7 @@ pub fn is_new_divergence(members: &Members, node: NodeId, reported: StateDigest)
 }
 
 /// Converts a digest to its message for other nodes.
-pub fn to_message(digest: StateDigest) -> internal::StateDigest {
+pub fn digest_to_message(digest: StateDigest) -> internal::StateDigest {
     internal::StateDigest {
         index: digest.index,
         digest: Bytes::copy_from_slice(&digest.digest),
@@ -261,7 +261,7 @@ pub fn to_message(digest: StateDigest) -> internal::StateDigest {
 }
 
 /// Parses a digest from another node. `None`: the message is malformed.
-pub fn from_message(message: &internal::StateDigest) -> Option<StateDigest> {
+pub fn digest_from_message(message: &internal::StateDigest) -> Option<StateDigest> {
     let digest = message.digest[..].try_into().ok()?;
     let index = message.index;
     Some(StateDigest { index, digest })

@@ -19,7 +19,7 @@ use holdfast_types::NodeId;
 use holdfast_wire::internal::{ReportReply, ReportRequest};
 use holdfast_wire::status::{ErrorView, Reason};
 
-use super::joining::{JOINED_KEY, REPORT_TIMEOUT, directory_id_from_report, has_data};
+use super::joining::{JOINED_METADATA_KEY, REPORT_TIMEOUT, directory_id_from_report, has_data};
 
 /// Why a node does not bootstrap the cluster.
 #[derive(Debug, thiserror::Error)]
@@ -79,9 +79,9 @@ impl ProbeReply {
 ///
 /// A majority is not enough: if two of three initial members lost their disks one after the other,
 /// they could bootstrap a second cluster beside the node that still has the data.
-pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Directory>, InitError> {
+pub(super) async fn require_all_members_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Directory>, InitError> {
     let (me, answers) = (shard.node.id(), probe_initial_members(&shard.node).await);
-    check_replies(shard, &answers)?;
+    check_probe_replies(shard, &answers)?;
     let mut directories = BTreeMap::from([(me, shard.group.directory())]);
     let mut voted = Vec::from_iter((shard.group.voted_term() > 0).then_some(me));
     for (member, answer) in &answers {
@@ -105,7 +105,7 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
     }
     if !voted.is_empty() {
         reached!("roster.waits-for-who-voted");
-        return Err(unfinished_bootstrap(&voted));
+        return Err(unfinished_bootstrap_error(&voted));
     }
     if directories.len() <= answers.len() {
         reached!("start.waits-for-founders");
@@ -115,7 +115,7 @@ pub(super) async fn require_all_empty(shard: &Shard) -> Result<BTreeMap<NodeId, 
 }
 
 /// The error for a cluster whose bootstrap has begun but not finished.
-pub(super) fn unfinished_bootstrap(voted: &[NodeId]) -> InitError {
+pub(super) fn unfinished_bootstrap_error(voted: &[NodeId]) -> InitError {
     InitError::Nodes(format!(
         "Nodes {voted:?} have voted to create the cluster, but creation has not finished. Start all initial members. If the \
          node they voted for has lost its data directory, it never will finish. In that case, begin again with a \
@@ -150,7 +150,7 @@ pub(super) async fn require_empty_seeds(shard: &Shard) -> Result<(), InitError> 
 /// Checks that this node can still join its cluster, after it has stored the initial Raft
 /// membership.
 pub(super) async fn require_joinable(shard: &Shard) -> Result<(), InitError> {
-    Ok(check_replies(shard, &probe_initial_members(&shard.node).await)?)
+    Ok(check_probe_replies(shard, &probe_initial_members(&shard.node).await)?)
 }
 
 /// Describes the initial members that do not answer at their addresses. Any one of them blocks the
@@ -196,7 +196,7 @@ async fn probe(node: &Node, id: NodeId, address: &str) -> ProbeReply {
         return ProbeReply::Unreachable;
     };
     let fact = |key| refusal.metadata.get(key).cloned();
-    let joined = fact(JOINED_KEY).as_deref() == Some("true");
+    let joined = fact(JOINED_METADATA_KEY).as_deref() == Some("true");
     if refusal.known_reason() == Reason::WrongCluster {
         let cluster = fact(CLUSTER_ID_KEY).unwrap_or_else(|| "another cluster".to_owned());
         return ProbeReply::OtherCluster { cluster, joined };
@@ -209,7 +209,7 @@ async fn probe(node: &Node, id: NodeId, address: &str) -> ProbeReply {
 /// If a single initial member belongs to another cluster, it may just be misconfigured, and this
 /// node can wait until an operator corrects it. So such a member is fatal only if it has joined its
 /// own cluster, or if too few others are left for a quorum.
-fn check_replies(shard: &Shard, answers: &[(&InitialMember, ProbeReply)]) -> Result<(), StartError> {
+fn check_probe_replies(shard: &Shard, answers: &[(&InitialMember, ProbeReply)]) -> Result<(), StartError> {
     let members = shard.node.config.cluster.initial_members.len();
     let mut foreign = Vec::new();
     for (member, answer) in answers {

@@ -21,7 +21,7 @@ use super::messages;
 /// How long another node may take to answer.
 pub(super) const REPORT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The error metadata key that says whether the refusing node has joined its own cluster.
-pub(super) const JOINED_KEY: &str = "joined";
+pub(super) const JOINED_METADATA_KEY: &str = "joined";
 
 /// Whether this node has ever belonged to a working cluster: its log has an entry of an elected
 /// leader. The first membership alone proves nothing, because each initial member writes it for
@@ -40,7 +40,7 @@ pub fn has_data(shard: &Shard) -> bool {
 /// cluster. If so, and the caller has not joined any, the caller stops.
 pub fn with_joined_flag(shard: &Shard, refusal: Failure) -> Failure {
     match refusal {
-        Failure::Local(problem) => (*problem).fact(JOINED_KEY, has_joined(shard)).into(),
+        Failure::Local(problem) => (*problem).fact(JOINED_METADATA_KEY, has_joined(shard)).into(),
         there => there,
     }
 }

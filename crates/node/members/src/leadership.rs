@@ -20,7 +20,7 @@ use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
-use super::changes::require_may_vote;
+use super::changes::require_not_read_replica;
 use super::refusals::{promotion_error, require_member};
 use super::zones::voters;
 use super::{fitness, roster};
@@ -78,7 +78,7 @@ impl ExecuteOnLeader<Members> for v1::TransferLeadershipRequest {
         if let Some(to) = to {
             let status = calls.shard.group.status();
             require_member(&status, to)?;
-            require_may_vote(&roster::location(&calls.shard, to)?, to, "node_id")?;
+            require_not_read_replica(&roster::location(&calls.shard, to)?, to, "node_id")?;
             require_not_draining(&calls.shard, &status, to, call.deadline.at()).await?;
         }
         let handed = transfer(&calls.shard, to, call.deadline.at()).await;

@@ -57,7 +57,7 @@ pub async fn choose_node_id(
         return Ok(());
     }
     let old_id = config.node.id;
-    let new_id = usable_id(config, owner.identity.map(|(_, directory)| directory), tls).await?;
+    let new_id = find_usable_node_id(config, owner.identity.map(|(_, directory)| directory), tls).await?;
     if new_id != old_id && !planted!("emptied-node-keeps-its-id") {
         reached!("numbering.empty-node-renumbered");
         owner
@@ -76,7 +76,7 @@ pub async fn choose_node_id(
 
 /// The ID that a node without data may use: its configured one, unless a member reports that it was
 /// used.
-async fn usable_id(
+async fn find_usable_node_id(
     config: &Config,
     directory: Option<Directory>,
     tls: Option<&Tls>,
@@ -103,7 +103,7 @@ async fn usable_id(
 
 /// Keeps asking the members whether this empty node's ID was used before, and stops the node if so.
 /// Waiting is not enough: members that know it by a newer ID would never call it.
-pub async fn recheck_id(shard: Arc<Shard>) {
+pub async fn stop_if_node_id_was_used(shard: Arc<Shard>) {
     let Node {
         config, peers, fatal, ..
     } = &*shard.node;

@@ -131,7 +131,7 @@ async fn poll_member(
     let digest = state.digest;
     let mut request = tonic::Request::new(ReportRequest {
         header: Some(members.shard.header(member.id)),
-        digest: Some(divergence::to_message(StateDigest { index, digest })),
+        digest: Some(divergence::digest_to_message(StateDigest { index, digest })),
     });
     let is_far = member
         .location
@@ -172,13 +172,13 @@ async fn poll_member(
         ahead_ms: report.wall_ms as i64 - middle as i64,
         disk_nearly_full: report.disk_nearly_full,
     };
-    let digests = report.digests.iter().filter_map(divergence::from_message);
+    let digests = report.digests.iter().filter_map(divergence::digest_from_message);
     let replica = ReplicaReport {
         node: member.id,
         applied: report.applied_index,
         digests: digests.collect(),
     };
-    divergence::confirm_if_equal(&members.shard, &replica);
+    divergence::confirm_state_if_digests_match(&members.shard, &replica);
     Some((answer, replica))
 }
 

@@ -21,7 +21,7 @@ use super::zones::voters;
 
 /// How many consecutive reports must say that a member cannot reach this node. One such report is
 /// normal at the end of an outage.
-const UNREACHABLE_REPORTS_MIN: u32 = 2;
+const CONSECUTIVE_UNREACHABLE_REPORTS_MIN: u32 = 2;
 /// The timeout of a leadership transfer.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The pause after a transfer has failed, because each attempt may interrupt writes.
@@ -89,21 +89,21 @@ impl Reachability {
     }
 
     /// A member's setting `automation.voters`, if it answers.
-    pub(super) fn voter_target_of(&self, member: NodeId) -> Option<u64> {
+    pub(super) fn configured_voter_count_of(&self, member: NodeId) -> Option<u64> {
         Some(self.0.lock().get(&member)?.as_ref()?.voters_wanted)
     }
 
     /// The voter that should become the leader, if no majority can reach the current one. It must
     /// be able to reach a majority itself. Otherwise the cluster would lose the only node that can
     /// write.
-    fn successor(&self, status: &GroupStatus) -> Option<NodeId> {
+    fn better_connected_voter(&self, status: &GroupStatus) -> Option<NodeId> {
         let contacts = self.0.lock();
         let contact = |id: &NodeId| contacts.get(id)?.as_ref();
         let is_majority = |counts: &dyn Fn(&NodeId) -> bool| {
             let mut sets = status.voter_sets.iter();
             sets.all(|set| 2 * set.iter().filter(|id| counts(id)).count() > set.len())
         };
-        let complains = |contact: &MemberReachability| contact.complaints >= UNREACHABLE_REPORTS_MIN;
+        let complains = |contact: &MemberReachability| contact.complaints >= CONSECUTIVE_UNREACHABLE_REPORTS_MIN;
         if is_majority(&|id| *id == status.node_id || contact(id).is_some_and(|one| !complains(one))) {
             return None;
         }
@@ -141,7 +141,7 @@ impl Reachability {
 pub async fn hand_over_if_unreachable(members: &Members) -> Result<(), Failure> {
     let shard = &members.shard;
     let status = shard.group.status();
-    let Some(to) = members.contacts.successor(&status) else {
+    let Some(to) = members.contacts.better_connected_voter(&status) else {
         return Ok(());
     };
     reached!("leadership.unreachable-leader-hands-over");
@@ -177,7 +177,7 @@ mod tests {
 
     /// The node that should take over from leader 1. `silent` lists the nodes that nodes 2 and 3
     /// cannot reach.
-    fn successor(rounds: u32, silent: [&[NodeId]; 2]) -> Option<NodeId> {
+    fn better_connected_voter(rounds: u32, silent: [&[NodeId]; 2]) -> Option<NodeId> {
         let mut status = status((1..=3).map(|id| member(id, MemberRole::Voter, Some(0))).collect());
         status.voter_sets = vec![vec![1, 2, 3]];
         let contacts = Reachability::default();
@@ -190,15 +190,15 @@ mod tests {
             };
             (0..rounds).for_each(|_| contacts.record_report(1, &report));
         }
-        contacts.successor(&status)
+        contacts.better_connected_voter(&status)
     }
 
     #[test]
     fn a_leader_hands_over_only_if_that_helps() {
-        assert_eq!(successor(2, [&[1], &[1]]), Some(2));
-        assert_eq!(successor(2, [&[1, 3], &[1]]), Some(3));
-        assert_eq!(successor(1, [&[1], &[1]]), None, "an outage has just ended");
-        assert_eq!(successor(2, [&[1], &[]]), None, "a majority can call");
-        assert_eq!(successor(2, [&[1, 3], &[1, 2]]), None, "no other could lead");
+        assert_eq!(better_connected_voter(2, [&[1], &[1]]), Some(2));
+        assert_eq!(better_connected_voter(2, [&[1, 3], &[1]]), Some(3));
+        assert_eq!(better_connected_voter(1, [&[1], &[1]]), None, "an outage has just ended");
+        assert_eq!(better_connected_voter(2, [&[1], &[]]), None, "a majority can call");
+        assert_eq!(better_connected_voter(2, [&[1, 3], &[1, 2]]), None, "no other could lead");
     }
 }

@@ -35,9 +35,9 @@ const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause after a membership change was refused.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 /// The error metadata key with the IDs that the refusing node had before it was rebuilt.
-const FORMER_IDS_KEY: &str = "former_node_ids";
+const FORMER_IDS_METADATA_KEY: &str = "former_node_ids";
 /// The reason that is logged for the membership changes of a rebuild.
-const LOGGED_REASON: &str = "its data was damaged or lost, and it was rebuilt";
+const REBUILD_REASON_TEXT: &str = "its data was damaged or lost, and it was rebuilt";
 
 /// The damaged data that a node has kept since it was rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -91,7 +91,7 @@ pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
     match (members.rebuilding.former_ids.get(), refusal) {
         (Some(former), Failure::Local(problem)) => {
             let former: Vec<String> = former.iter().map(ToString::to_string).collect();
-            (*problem).fact(FORMER_IDS_KEY, former.join(",")).into()
+            (*problem).fact(FORMER_IDS_METADATA_KEY, former.join(",")).into()
         }
         (_, refusal) => refusal,
     }
@@ -101,7 +101,7 @@ pub fn with_former_ids(members: &Members, refusal: Failure) -> Failure {
 /// IDs.
 fn rebuilt_node_id(refusal: &Status, member: NodeId) -> Option<NodeId> {
     let view = ErrorView::of(refusal)?;
-    let mut former = view.metadata.get(FORMER_IDS_KEY)?.split(',');
+    let mut former = view.metadata.get(FORMER_IDS_METADATA_KEY)?.split(',');
     if !former.any(|id| id.parse::<NodeId>() == Ok(member)) {
         return None;
     }
@@ -120,7 +120,7 @@ enum MembershipStep {
 }
 
 /// Makes the next membership change for a rebuilt node. The leader calls this periodically.
-pub async fn reintegrate(members: &Members) -> Result<(), Failure> {
+pub async fn reintegrate_rebuilt_nodes(members: &Members) -> Result<(), Failure> {
     let status = members.shard.group.status();
     let rebuilt = members.rebuilding.rebuilt.lock().clone();
     let Some(step) = next_step(&status, &rebuilt) else {
@@ -174,16 +174,16 @@ async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep)
     let call = Call::internal(MEMBERSHIP_CHANGE_TIMEOUT);
     match step {
         MembershipStep::TakeIn { old, new } => {
-            Box::pin(add_rebuilt_node(&calls.writer, &call, (old, new), LOGGED_REASON)).await
+            Box::pin(add_rebuilt_node(&calls.writer, &call, (old, new), REBUILD_REASON_TEXT)).await
         }
         MembershipStep::Replace { old, new } => {
-            standbys::replace_voter(calls, &call, status, (old, new), LOGGED_REASON).await
+            standbys::replace_voter(calls, &call, status, (old, new), REBUILD_REASON_TEXT).await
         }
         MembershipStep::Remove(node_id) => {
             let request = v1::RemoveMemberRequest {
                 node_id,
                 expected_membership_id: status.membership_id.clone(),
-                context: Some(internal_context(LOGGED_REASON)),
+                context: Some(internal_context(REBUILD_REASON_TEXT)),
                 ..v1::RemoveMemberRequest::default()
             };
             Box::pin(request.run(calls, &call, None)).await.map(drop)
@@ -193,7 +193,7 @@ async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep)
 
 /// The alarm that this node was rebuilt (restarted empty after data damage). It lasts until the
 /// node is a member and an operator has deleted the damaged data.
-pub fn condition(members: &Members) -> Option<Condition> {
+pub fn alarm_condition(members: &Members) -> Option<Condition> {
     let former = members.rebuilding.former_ids.get()?.last()?;
     let me = members.node.id();
     let damaged = members.rebuilding.damaged_data.lock().clone();
@@ -228,7 +228,7 @@ mod tests {
     fn a_refusal_tells_the_new_id_of_a_node_that_was_rebuilt() {
         let refusal = Problem::new(Reason::NotLeader, "this is node 1000003").fact(NODE_ID_KEY, 1_000_003);
         assert_eq!(rebuilt_node_id(&refusal.to_status(), 3), None, "a wrong address");
-        let refusal = refusal.fact(FORMER_IDS_KEY, "3,4").to_status();
+        let refusal = refusal.fact(FORMER_IDS_METADATA_KEY, "3,4").to_status();
         assert_eq!(rebuilt_node_id(&refusal, 3), Some(1_000_003));
         assert_eq!(rebuilt_node_id(&refusal, 5), None);
 

@@ -18,7 +18,7 @@ pub(crate) fn require_member(status: &GroupStatus, node: NodeId) -> Result<(), F
 
 /// The error for a refused membership change. `otherwise` is the error reason to use if no more
 /// specific one applies.
-pub(crate) fn change_error(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
+pub(crate) fn membership_change_error(shard: &Shard, error: MembershipError, otherwise: Reason) -> Failure {
     match error {
         MembershipError::NotLeader { .. } => shard.not_leader(),
         MembershipError::Changed { found, .. } => stale_membership_error(&found),
@@ -46,7 +46,7 @@ pub(crate) fn change_error(shard: &Shard, error: MembershipError, otherwise: Rea
 /// The error for a refused promotion or leadership transfer.
 pub fn promotion_error(shard: &Shard, error: MembershipError, member: Option<NodeId>) -> Failure {
     let MembershipError::Refused(why) = error else {
-        return change_error(shard, error, Reason::MemberLags);
+        return membership_change_error(shard, error, Reason::MemberLags);
     };
     let status = shard.group.status();
     let found = status.members.iter().find(|found| Some(found.id) == member);

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::{joining, roster};
 
 /// The error metadata key with the ID of the membership that removed the caller.
-const REMOVED_BY_KEY: &str = "sender_removed_by";
+const REMOVED_BY_METADATA_KEY: &str = "sender_removed_by";
 /// How often a node without a leader asks the nodes in `cluster.join` whether it was removed. Also
 /// the timeout of each request.
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,11 +29,11 @@ pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal
     let to_node = shard.node.id();
     let sender = shard.check_sender(header.map(|header| ForwardHeader { to_node, ..header }).as_ref());
     match (
-        sender.map(|sender| roster::removing_membership_id(shard, sender)),
+        sender.map(|sender| roster::membership_id_after_removal(shard, sender)),
         refusal,
     ) {
         (Ok(membership), Failure::Local(problem)) if !membership.is_empty() => {
-            (*problem).fact(REMOVED_BY_KEY, membership).into()
+            (*problem).fact(REMOVED_BY_METADATA_KEY, membership).into()
         }
         (_, refusal) => refusal,
     }
@@ -41,7 +41,7 @@ pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal
 
 /// Stops this node if a refusal says that it was removed.
 pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
-    let membership = ErrorView::of(refusal).and_then(|view| view.metadata.get(REMOVED_BY_KEY).cloned());
+    let membership = ErrorView::of(refusal).and_then(|view| view.metadata.get(REMOVED_BY_METADATA_KEY).cloned());
     if let Some(sender_removed_by) = membership {
         joining::stop_if_removed(
             shard,
@@ -57,7 +57,7 @@ pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
 /// Those addresses may lead to members that this node does not know, because they joined after it
 /// lost contact.
 pub async fn poll_while_isolated(shard: Arc<Shard>) {
-    let ask = |address| fetch_refusal(&shard, address);
+    let ask = |address| probe_for_removal_notice(&shard, address);
     loop {
         tokio::time::sleep(POLL_TIMEOUT).await;
         if shard.is_member() && shard.group.confirmed_leader().is_none() {
@@ -79,7 +79,7 @@ pub async fn poll_while_isolated(shard: Arc<Shard>) {
 
 /// Calls `address` with the receiver ID 0. No node has that ID, so the receiver refuses the call.
 /// Returns that refusal.
-async fn fetch_refusal(shard: &Shard, address: &str) -> Option<Status> {
+async fn probe_for_removal_notice(shard: &Shard, address: &str) -> Option<Status> {
     let request = ReportRequest {
         header: Some(shard.header(0)),
         ..ReportRequest::default()

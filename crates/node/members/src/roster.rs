@@ -71,7 +71,7 @@ pub(crate) fn require_not_removed(shard: &Shard, node: NodeId) -> Result<(), Fai
 }
 
 /// Changes the record of a node ID. On the leader only.
-pub(crate) async fn update_record(
+pub(crate) async fn update_member_record(
     writer: &Writer,
     node: NodeId,
     change: impl Fn(&mut Member),
@@ -107,7 +107,7 @@ pub async fn record_members(members: &Members) -> Result<(), Failure> {
             record.joined |= holds;
             record.location = location.unwrap_or(&record.location).clone();
         };
-        update_record(writer, member.id, change).await?;
+        update_member_record(writer, member.id, change).await?;
     }
     load_locations(&writer.shard, None);
     Ok(())
@@ -134,7 +134,7 @@ pub fn load_locations(shard: &Shard, joining: Option<NodeId>) {
 ///
 /// An ID is marked as retired before its removal is proposed. So the mark alone is not enough: a
 /// committed membership must be without the node.
-pub fn removing_membership_id(shard: &Shard, node: NodeId) -> String {
+pub fn membership_id_after_removal(shard: &Shard, node: NodeId) -> String {
     let retired = is_retired(shard, node);
     let status = shard.group.status();
     let member = status.members.iter().any(|member| member.id == node);

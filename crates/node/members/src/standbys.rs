@@ -110,7 +110,7 @@ pub fn awaits_promotion(members: &Members) -> bool {
     let status = members.shard.group.status();
     let wanted = status
         .leader
-        .and_then(|leader| members.contacts.voter_target_of(leader));
+        .and_then(|leader| members.contacts.configured_voter_count_of(leader));
     is_promotion_due(&status, wanted.unwrap_or(members.node.config.automation.voters))
 }
 

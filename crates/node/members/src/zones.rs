@@ -21,13 +21,13 @@ use tokio::time::Instant;
 use super::{Members, fitness, leadership, standbys};
 
 /// How long a node leads before it transfers leadership to a better zone. This doubles with each
-/// such transfer within [`BACKOFF_WINDOW`], because the preferred node may fail only while it
-/// leads.
+/// such transfer within [`TRANSFER_BACKOFF_WINDOW`], because the preferred node may fail only while
+/// it leads.
 const LEADER_TENURE_MIN: Duration = Duration::from_secs(10);
-const BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
+const TRANSFER_BACKOFF_WINDOW: Duration = Duration::from_secs(3_600);
 /// The uptime that a node in a preferred zone needs before leadership moves to it. This excludes a
 /// node in a crash loop.
-const UPTIME_MIN: Duration = Duration::from_secs(15);
+const TRANSFER_TARGET_UPTIME_MIN: Duration = Duration::from_secs(15);
 /// A former leader does not get leadership back for this long, even if it is in a preferred zone.
 const FORMER_LEADER_COOLDOWN: Duration = Duration::from_secs(300);
 /// The timeout of a leadership transfer.
@@ -52,7 +52,7 @@ struct LastLeadership {
 
 impl LeaderHistory {
     /// Records that this node leads now. Returns how long it has led in this term.
-    fn record_leading(&self, term: u64) -> Duration {
+    fn update_leader_tenure(&self, term: u64) -> Duration {
         let (mut last, until) = (self.last.lock(), Instant::now());
         let since = last.filter(|led| led.term == term).map_or(until, |led| led.since);
         *last = Some(LastLeadership { term, since, until });
@@ -62,7 +62,7 @@ impl LeaderHistory {
     /// How long this node must lead before it transfers leadership.
     fn leader_tenure_min(&self) -> Duration {
         let mut handovers = self.handovers.lock();
-        handovers.retain(|at| at.elapsed() < BACKOFF_WINDOW);
+        handovers.retain(|at| at.elapsed() < TRANSFER_BACKOFF_WINDOW);
         LEADER_TENURE_MIN * 2_u32.saturating_pow(handovers.len() as u32)
     }
 }
@@ -77,7 +77,7 @@ pub fn is_fit_to_lead(members: &Members) -> bool {
         .is_none_or(|led| led.until.elapsed() >= FORMER_LEADER_COOLDOWN);
     let is_well = fitness::write_blocker(shard).is_none() && shard.engine.stall() == WriteStallState::None;
     let is_serving = node.lifecycle.phase() == Phase::Serving && shard.group.trusts_state();
-    has_rested && is_well && is_serving && node.started.elapsed() >= UPTIME_MIN
+    has_rested && is_well && is_serving && node.started.elapsed() >= TRANSFER_TARGET_UPTIME_MIN
 }
 
 /// Transfers leadership to a fit voter in a better zone, if any. The leader calls this
@@ -88,7 +88,7 @@ pub async fn transfer_to_preferred_zone(members: &Members) -> Result<(), Failure
         return Ok(());
     }
     if preferred.is_empty()
-        || members.tenure.record_leading(shard.leadership().term) < members.tenure.leader_tenure_min()
+        || members.tenure.update_leader_tenure(shard.leadership().term) < members.tenure.leader_tenure_min()
     {
         return Ok(());
     }
@@ -150,7 +150,7 @@ pub(super) fn voters_in_zone_of(status: &GroupStatus, member: &MemberStatus) -> 
 }
 
 /// The leader's alarm about the zones of the voters.
-pub fn condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition> {
+pub fn alarm_condition(status: &GroupStatus, preferred: &[String]) -> Option<Condition> {
     if status.leader != Some(status.node_id) || status.membership_changing() {
         return None;
     }
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_alarm_names_the_zone() {
         let alarm = |zones: &[&str], preferred: &[String]| {
-            condition(&voters_in(zones), preferred).map_or_else(String::new, |found| found.what)
+            alarm_condition(&voters_in(zones), preferred).map_or_else(String::new, |found| found.what)
         };
         for fine in [
             &["a", "b", "c"][..],

@@ -30,8 +30,8 @@ impl Gauges {
     pub(crate) fn record(&mut self, observer: &Observer) {
         let status = observer.shard.group.status();
         record_alarms(observer);
-        record_quorum(&observer.node, &status);
-        self.record_lags(&status);
+        set_voter_gauges(&observer.node, &status);
+        self.set_member_lag_gauges(&status);
         record_queues(&observer.writer, &status);
         record_backup_age(&observer.shard);
         metrics::gauge!(DAMAGED_DATA_BYTES).set(observer.members.rebuilding.damaged_bytes() as f64);
@@ -39,7 +39,7 @@ impl Gauges {
 
     /// Sets how far each member is behind the leader. Only the leader knows this; other nodes set
     /// NaN.
-    fn record_lags(&mut self, status: &GroupStatus) {
+    fn set_member_lag_gauges(&mut self, status: &GroupStatus) {
         self.members.extend(status.members.iter().map(|member| member.id));
         for id in &self.members {
             let member = status.members.iter().find(|member| member.id == *id);
@@ -77,7 +77,7 @@ fn record_alarms(observer: &Observer) {
     }
 }
 
-fn record_quorum(node: &Node, status: &GroupStatus) {
+fn set_voter_gauges(node: &Node, status: &GroupStatus) {
     let answers = |member: &&MemberStatus| member.id == status.node_id || !is_unresponsive(node, member);
     let answering = match is_leader(status) {
         true => voters(status).filter(answers).count() as f64,
@@ -123,13 +123,13 @@ pub(crate) fn queues(writer: &Writer) -> Vec<v1::QueueStatus> {
             queue: queue.to_owned(),
             length,
             limit,
-            description: description_of(queue).to_owned(),
+            description: queue_description(queue).to_owned(),
         })
         .collect()
 }
 
 /// Describes a queue in plain words.
-fn description_of(queue: &'static str) -> &'static str {
+fn queue_description(queue: &'static str) -> &'static str {
     match queue {
         "read" => "reads",
         "write" => "changes",

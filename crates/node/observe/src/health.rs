@@ -69,12 +69,12 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
 
 /// Whether this node's state has been current at some time since its start.
 pub(super) fn has_caught_up(observer: &Observer) -> bool {
-    let is_current = is_current(&observer.shard);
+    let is_current = is_replica_fresh(&observer.shard);
     observer.has_caught_up.fetch_or(is_current, Ordering::Relaxed) || is_current
 }
 
 /// Whether this replica's staleness is at most [`PROBE_INTERVAL`] plus the time of an election.
-fn is_current(shard: &Shard) -> bool {
+fn is_replica_fresh(shard: &Shard) -> bool {
     let election = Duration::from_millis(shard.node.config.raft.election_timeout_ms_max * 4);
     shard
         .group
@@ -83,12 +83,12 @@ fn is_current(shard: &Shard) -> bool {
 }
 
 fn is_far_behind(shard: &Shard) -> bool {
-    !is_current(shard) && shard.group.staleness().is_none_or(|age| age > LAG_TIME_MAX)
+    !is_replica_fresh(shard) && shard.group.staleness().is_none_or(|age| age > LAG_TIME_MAX)
 }
 
 /// Whether a quorum confirms a leader, or did so within the time that an election may take.
 fn has_recent_leader(shard: &Shard) -> bool {
-    shard.group.confirmed_leader().is_some() || is_current(shard)
+    shard.group.confirmed_leader().is_some() || is_replica_fresh(shard)
 }
 
 /// Keeps `health` up to date until the node stops.

@@ -48,7 +48,7 @@ fn measure_change_log_age(input: &StepInput) -> Result<Option<v1::LogReach>, Eng
         entries_max > 0 && input.shard.group.changes_after(floor) >= log_full_threshold(entries_max);
     let is_full = floor > 0
         && (has_all_entries || log.oldest_index_within_bytes(log_full_threshold(bytes_max))? > floor);
-    Ok(oldest.map(|oldest| log_reach_message("changes".to_owned(), oldest, retention_ms, is_full)))
+    Ok(oldest.map(|oldest| retained_history_message("changes".to_owned(), oldest, retention_ms, is_full)))
 }
 
 fn measure_audit_log_age(input: &StepInput, kind: AuditKind) -> Result<Option<v1::LogReach>, EngineError> {
@@ -58,7 +58,7 @@ fn measure_audit_log_age(input: &StepInput, kind: AuditKind) -> Result<Option<v1
     let (days, mib) = input.shard.node.config.audit.limits(kind);
     let is_full =
         !audit::expired(&*input.view, kind, Millis(0), log_full_threshold(mib << 20), 1)?.is_empty();
-    Ok(oldest.map(|oldest| log_reach_message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
+    Ok(oldest.map(|oldest| retained_history_message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
 }
 
 /// The size from which a change log or audit log counts as full. It is below `limit`, because
@@ -71,7 +71,7 @@ fn age_of_record(input: &StepInput, time: Millis) -> Duration {
     Duration::from_millis(input.shard.steady_now().0.saturating_sub(time.0))
 }
 
-fn log_reach_message(log: String, reach: Duration, retention_ms: u64, is_full: bool) -> v1::LogReach {
+fn retained_history_message(log: String, reach: Duration, retention_ms: u64, is_full: bool) -> v1::LogReach {
     let retention = Duration::from_millis(retention_ms);
     v1::LogReach {
         log,

@@ -56,7 +56,7 @@ pub async fn measure_periodically(observer: Arc<Observer>) {
             Err(error) => observer.node.fatal.report(error.to_string()),
         }
         let mut found = alarm_conditions(&observer, &mut stragglers);
-        found.extend(realms.conditions(&observer.shard));
+        found.extend(realms.alarm_conditions(&observer.shard));
         observer.alarms.update(observer.node.clock.now(), found);
         gauges.record(&observer);
         observer.calls.load.take_snapshot();
@@ -114,22 +114,22 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
         let what = "the storage engine is delaying writes";
         raise(v1::AlarmKind::WriteStall, None, what.to_owned());
     }
-    found.extend(divergence::conditions(&observer.members));
-    let lagging = stragglers.conditions(&observer.node, &status);
+    found.extend(divergence::alarm_conditions(&observer.members));
+    let lagging = stragglers.alarm_conditions(&observer.node, &status);
     // A deposed leader that has not noticed yet would report the healthy members as lagging.
     if !observer.members.contacts.has_later_term(status.term) {
         found.extend(lagging);
     }
-    found.extend(log_clock::condition(&observer.shard));
-    found.extend(fence::condition(&observer.shard));
-    found.extend(certificates::conditions(&observer.node));
-    found.extend(backups::condition(&observer.backups));
-    found.extend(observer.privacy.conditions());
-    found.extend(observer.duties.condition());
+    found.extend(log_clock::alarm_condition(&observer.shard));
+    found.extend(fence::alarm_condition(&observer.shard));
+    found.extend(certificates::alarm_conditions(&observer.node));
+    found.extend(backups::alarm_condition(&observer.backups));
+    found.extend(observer.privacy.alarm_conditions());
+    found.extend(observer.duties.alarm_condition());
     found.extend(access::unenforced_roles_alarm(&observer.shard));
-    found.extend(bootstrap::conditions(&observer.members, &status));
-    found.extend(rebuilding::condition(&observer.members));
-    found.extend(zones::condition(
+    found.extend(bootstrap::alarm_conditions(&observer.members, &status));
+    found.extend(rebuilding::alarm_condition(&observer.members));
+    found.extend(zones::alarm_condition(
         &status,
         &observer.node.config.automation.leader_zones,
     ));

@@ -16,12 +16,12 @@ use holdfast_wire::v1::{AlarmKind, RealmOverview};
 const QUOTA_ALARM_PERCENT: i128 = 80;
 /// A realm without a quota gets a size gauge only if it stores at least this many bytes. A gauge
 /// cannot be removed, and test suites create many small realms.
-const GAUGED_REALM_BYTES_MIN: i64 = 1024 * 1024;
+const REALM_BYTES_MIN_FOR_GAUGE: i64 = 1024 * 1024;
 /// Measuring many realms is slow. So the pause between two measurements grows by one interval for
 /// every this many realms.
-const REALMS_PER_SKIPPED_MEASUREMENT: usize = 50;
+const REALMS_PER_EXTRA_MEASURE_INTERVAL: usize = 50;
 /// The most realms or callers that one alarm's text lists.
-const ALARM_FINDINGS_MAX: usize = 5;
+const NAMES_PER_ALARM_MAX: usize = 5;
 /// The most realms in the overview.
 const OVERVIEW_REALMS_MAX: usize = 50;
 
@@ -39,7 +39,7 @@ pub(super) struct RealmMeasurements {
 
 impl RealmMeasurements {
     /// Sets the gauges, and returns the alarm conditions of the realms.
-    pub(super) fn conditions(&mut self, shard: &Shard) -> impl Iterator<Item = Condition> {
+    pub(super) fn alarm_conditions(&mut self, shard: &Shard) -> impl Iterator<Item = Condition> {
         if self.skips_left > 0 {
             self.skips_left -= 1;
         } else if let Ok(found) = shard.read_applied(RealmMeasurements::read) {
@@ -62,7 +62,7 @@ impl RealmMeasurements {
     fn read(view: &dyn View) -> Result<Self, EngineError> {
         let all: Vec<_> = schema::realm::all(view).collect::<Result<_, _>>()?;
         let mut found = RealmMeasurements {
-            skips_left: all.len() / REALMS_PER_SKIPPED_MEASUREMENT,
+            skips_left: all.len() / REALMS_PER_EXTRA_MEASURE_INTERVAL,
             ..RealmMeasurements::default()
         };
         for realm in all.iter().filter(|realm| realm.value.deletion.is_none()) {
@@ -97,7 +97,7 @@ impl RealmMeasurements {
         });
         if let Some(usage) = usage {
             let (bytes, limit) = (usage.bytes(), config.share.stored_bytes_max);
-            if limit > 0 || bytes >= GAUGED_REALM_BYTES_MIN || *number == realms::DEFAULT {
+            if limit > 0 || bytes >= REALM_BYTES_MIN_FOR_GAUGE || *number == realms::DEFAULT {
                 set_gauges(
                     id,
                     bytes as f64,
@@ -137,11 +137,11 @@ fn set_gauges(realm: &RealmId, stored: f64, share: f64) {
 fn alarm_condition(kind: AlarmKind, findings: &[String], advice: &str) -> Option<Condition> {
     let named = match findings.len() {
         0 => return None,
-        1..=ALARM_FINDINGS_MAX => findings.join("; "),
+        1..=NAMES_PER_ALARM_MAX => findings.join("; "),
         count => format!(
             "{}; and {} more",
-            findings[..ALARM_FINDINGS_MAX].join("; "),
-            count - ALARM_FINDINGS_MAX
+            findings[..NAMES_PER_ALARM_MAX].join("; "),
+            count - NAMES_PER_ALARM_MAX
         ),
     };
     Some(Condition {

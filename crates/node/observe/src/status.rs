@@ -59,7 +59,7 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
         log_level: observer.log_level.current(),
         certificate_serial_number: own.map(|serial| serial.to_string()).unwrap_or_default(),
         log_archive_time: observer.backups.archived_until().map(time::timestamp),
-        privacy: Some(observer.privacy.node_progress()),
+        privacy: Some(observer.privacy.node_privacy_status()),
         duties: observer.duties.status(),
         logs: observer.logs.lock().clone(),
     }

@@ -44,7 +44,7 @@ struct LagSample {
 
 impl Stragglers {
     /// The alarm conditions about members that lag or do not answer. Only the leader has any.
-    pub(crate) fn conditions(&mut self, node: &Node, status: &GroupStatus) -> Vec<Condition> {
+    pub(crate) fn alarm_conditions(&mut self, node: &Node, status: &GroupStatus) -> Vec<Condition> {
         if status.leader != Some(status.node_id) {
             *self = Stragglers::default();
             return Vec::new();
@@ -57,7 +57,7 @@ impl Stragglers {
         let what = |member: &MemberStatus| {
             let id = member.id;
             let timeout = Duration::from_millis(gauges::member_timeout_ms(node));
-            if gauges::is_unresponsive(node, member) && !self.is_new(id, now, timeout) {
+            if gauges::is_unresponsive(node, member) && !self.is_awaiting_first_response(id, now, timeout) {
                 return Some(format!("node {id} at {} does not answer", member.addresses.peer));
             }
             let behind = status.lag_entries(member);
@@ -116,7 +116,7 @@ impl Stragglers {
     }
 
     /// Whether the member has never answered this leader, but has had less time than `timeout`.
-    fn is_new(&self, id: NodeId, now: Instant, timeout: Duration) -> bool {
+    fn is_awaiting_first_response(&self, id: NodeId, now: Instant, timeout: Duration) -> bool {
         let since = self.unheard.get(&id);
         since.is_some_and(|since| now.duration_since(*since) < timeout)
     }
@@ -207,7 +207,7 @@ mod tests {
         let mut is_new = |lag: Option<u64>, second| {
             let now = began + Duration::from_secs(second);
             stragglers.update(now, [(&member(lag, None), lag.unwrap_or(LAST_INDEX))].into_iter());
-            stragglers.is_new(4, now, timeout)
+            stragglers.is_awaiting_first_response(4, now, timeout)
         };
         assert!(is_new(None, 0) && is_new(None, 7));
         assert!(!is_new(None, 8));

@@ -242,7 +242,7 @@ async fn a_rebuilt_node_takes_the_place_of_the_node_that_it_was() {
     let new = old + 1_000_000;
     start_in_place_of(&mut cluster, old, new).await;
     let node = &cluster.nodes[&new];
-    node.was_rebuilt(vec![old]);
+    node.mark_as_rebuilt(vec![old]);
     node.report_damaged_data(Some(DamagedData {
         directory: "data/damaged".into(),
         bytes: 5 << 20,

@@ -44,7 +44,7 @@ pub(super) async fn read_page(
         ..v1::ListAuditRecordsResponse::default()
     };
     let (mut read, mut bytes, mut draft) = (0, 0, ResponseReservation::default());
-    for row in MergedRows::new(&*fresh.view, filter, list.start) {
+    for row in MergedAuditRows::new(&*fresh.view, filter, list.start) {
         let (place, groups) = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
         if place.time < filter.since {
             break;
@@ -127,9 +127,9 @@ type AuditRow = Result<(AuditPosition, Vec<AuditGroup>), EngineError>;
 type RowsOfKind<'v> = Peekable<Box<dyn Iterator<Item = AuditRow> + Send + 'v>>;
 
 /// Merges the audit log rows of several record kinds, newest first.
-struct MergedRows<'v>(Vec<RowsOfKind<'v>>);
+struct MergedAuditRows<'v>(Vec<RowsOfKind<'v>>);
 
-impl<'v> MergedRows<'v> {
+impl<'v> MergedAuditRows<'v> {
     fn new(view: &'v dyn View, filter: &Filter, start: Option<Start>) -> Self {
         let of_kind = |kind| {
             let place = match start.map(|start| start.place) {
@@ -152,11 +152,11 @@ impl<'v> MergedRows<'v> {
                 Box::new(schema::audit::newest_first(view, place));
             rows.peekable()
         };
-        MergedRows(filter.kinds.iter().copied().map(of_kind).collect())
+        MergedAuditRows(filter.kinds.iter().copied().map(of_kind).collect())
     }
 }
 
-impl Iterator for MergedRows<'_> {
+impl Iterator for MergedAuditRows<'_> {
     type Item = AuditRow;
 
     fn next(&mut self) -> Option<AuditRow> {
@@ -223,7 +223,7 @@ mod tests {
         };
         let view = engine.view();
         let from = |start| -> Vec<AuditPosition> {
-            let rows = MergedRows::new(&*view, &filter, start);
+            let rows = MergedAuditRows::new(&*view, &filter, start);
             rows.map(|row| row.unwrap().0).collect()
         };
         let mut expected = places.clone();

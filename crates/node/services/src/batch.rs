@@ -16,7 +16,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{execute_all, requests_of};
+use holdfast_node_calls::mutations::{execute_all, prepare_requests};
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
@@ -138,7 +138,7 @@ impl ExecuteOnLeader<Service> for v1::BatchChangeAccountsRequest {
             .iter()
             .map(|change| change.as_ref().map(|one| one.mask.clone()).unwrap_or_default())
             .collect();
-        let requests = requests_of(&calls.writer, changes, call).await?;
+        let requests = prepare_requests(&calls.writer, changes, call).await?;
         let answers = execute_all(calls, requests, call, permit, Box::pin(ready(()))).await?;
         let answers = results_or_batch_failure(answers)?;
         let mut results = Vec::with_capacity(answers.len());
@@ -178,7 +178,7 @@ pub(super) fn results_or_batch_failure<T>(
 ) -> Result<Vec<Result<T, Failure>>, Failure> {
     let mut failures = answers.iter().filter_map(|answer| answer.as_ref().err());
     let failure = failures
-        .find(|failure| !is_single_change_error(failure.reason()))
+        .find(|failure| !affects_only_one_change(failure.reason()))
         .cloned();
     let Some(failure) = failure else {
         return Ok(answers);
@@ -194,7 +194,7 @@ pub(super) fn results_or_batch_failure<T>(
 }
 
 /// Whether this reason is specific to one change. Any other reason concerns the whole batch.
-fn is_single_change_error(reason: Reason) -> bool {
+fn affects_only_one_change(reason: Reason) -> bool {
     !matches!(
         reason,
         Reason::NotLeader

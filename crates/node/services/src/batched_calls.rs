@@ -49,7 +49,7 @@ use self::outbox::Outbox;
 use super::Service;
 use crate::call_group::BatchedCallContext;
 use crate::leader_reads;
-use crate::point_reads::{OVERHEAD_BYTES, panic_error};
+use crate::point_reads::{WAITING_READ_OVERHEAD_BYTES, panic_error};
 
 /// The handler of a method in its service.
 type HandlerFn<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
@@ -94,7 +94,7 @@ static HANDLERS: LazyLock<Vec<BatchHandler>> = LazyLock::new(|| {
         ($point_read:ident) => {
             all.push(BatchHandler {
                 method: v1::$point_read::METHOD,
-                begin: groups::start_groups::<v1::$point_read>,
+                begin: groups::start_point_read_groups::<v1::$point_read>,
             });
         };
         ($module:ident::$service:ident::$name:ident($request:ident)) => {
@@ -126,7 +126,7 @@ impl BatchService for Service {
             let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
             let batch = Batch {
                 service: self.clone(),
-                barrier: shared_barrier(self.shard.clone(), &call, calls.len())
+                barrier: shared_read_barrier(self.shard.clone(), &call, calls.len())
                     .boxed()
                     .shared(),
                 call,
@@ -190,14 +190,14 @@ fn find_handlers(calls: &[v1::BatchedCall]) -> Result<Vec<usize>, Problem> {
 /// The read barrier that the `calls` calls of a batch share. Yields `None` if this node is
 /// overloaded or lags. Each read then runs its own barrier, and is refused or forwarded like an
 /// unbatched call.
-fn shared_barrier(
+fn shared_read_barrier(
     shard: Arc<Shard>,
     batch: &Call,
     calls: usize,
 ) -> impl Future<Output = Option<BarrierResult>> + use<> {
     let deadline = batch.deadline;
     holdfast_consensus::with_trace_parent(batch.trace.to_header(), async move {
-        let _permit = shard.admit(WorkKind::Read, calls * OVERHEAD_BYTES).ok()?;
+        let _permit = shard.admit(WorkKind::Read, calls * WAITING_READ_OVERHEAD_BYTES).ok()?;
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));
         }
@@ -225,7 +225,7 @@ impl Batch {
         }
         let mut all = pin!(async {
             while running.next().await.is_some() {
-                if self.outbox.take_yield_flag() {
+                if self.outbox.take_should_yield() {
                     // Reads from memory never yield by themselves, so large ones would starve other
                     // callers.
                     tokio::task::yield_now().await;
@@ -285,7 +285,7 @@ impl Batch {
     }
 
     /// Builds the context of one call in the batch, with this timeout.
-    fn call(&self, method: &Method, trace: TraceContext, timeout: Duration) -> Call {
+    fn call_context(&self, method: &Method, trace: TraceContext, timeout: Duration) -> Call {
         Call {
             caller: self.call.caller.clone(),
             realm: None,
@@ -307,7 +307,7 @@ impl Batch {
         let Some(mut message) = self.decode::<M>(index, queued.request) else {
             return;
         };
-        let call = self.call(M::METHOD, queued.trace, queued.timeout);
+        let call = self.call_context(M::METHOD, queued.trace, queued.timeout);
         let (passed, arrival) = self
             .wait_for_barrier(needs_barrier(&mut message), call.deadline)
             .await;

@@ -30,7 +30,7 @@ pub(super) struct BatchedCallContext {
 }
 
 /// A type-erased request, and the work that answers it.
-trait AnyJob: Send {
+trait TypeErasedJob: Send {
     fn realm(&self) -> Option<RealmId>;
     fn weight(&self) -> usize;
     fn encoded_len(&self) -> usize;
@@ -40,7 +40,7 @@ trait AnyJob: Send {
         Self: 'a;
 }
 
-/// The [`AnyJob`] of one method. It stores its result in `answer`.
+/// The [`TypeErasedJob`] of one method. It stores its result in `answer`.
 struct TypedJob<'a, M, F, T, W> {
     message: M,
     work: F,
@@ -48,7 +48,7 @@ struct TypedJob<'a, M, F, T, W> {
     future: PhantomData<W>,
 }
 
-impl<M: Rpc, F, T: Send, W> AnyJob for TypedJob<'_, M, F, T, W>
+impl<M: Rpc, F, T: Send, W> TypeErasedJob for TypedJob<'_, M, F, T, W>
 where
     F: FnOnce(M, Call, Option<Permit>) -> W + Send,
     W: Future<Output = Result<T, Failure>> + Send,
@@ -116,21 +116,21 @@ impl Service {
         &'a self,
         method: &'static Method,
         head: Request<()>,
-        job: Box<dyn AnyJob + 'a>,
+        job: Box<dyn TypeErasedJob + 'a>,
     ) -> CallFuture<'a, ()> {
         Box::pin(async move {
-            let (mut call, arrival) = self.identify_call(method, head).await?;
+            let (mut call, arrival) = self.build_call_context(method, head).await?;
             call.realm = job.realm();
             let traces = vec![call.trace.clone()];
             let call_group = CallGroup::begin(&self.calls, method, call, arrival, traces);
             let ended = call_group.scope().run(call_group.run_audited(job)).await;
-            call_group.end_only_call(ended).await
+            call_group.end_single_call(ended).await
         })
     }
 
     /// Builds the context of a call. Fails if the call is for another cluster, or its caller has no
     /// valid identity.
-    pub(super) async fn identify_call(
+    pub(super) async fn build_call_context(
         &self,
         method: &'static Method,
         head: Request<()>,
@@ -225,14 +225,14 @@ impl<'a> CallGroup<'a> {
 
     /// Takes an admission permit, runs the job, and writes an audit record if the method requires
     /// one.
-    async fn run_audited(&self, job: Box<dyn AnyJob + '_>) -> Result<(), Failure> {
+    async fn run_audited(&self, job: Box<dyn TypeErasedJob + '_>) -> Result<(), Failure> {
         let (calls, method) = (self.calls, self.method);
         let permit = self.permit(job.encoded_len())?;
         if method.audit == Audit::Refusals {
             return self.run_authorized(job, permit).await;
         }
         let begun = audit::PendingRecord::new(method, &self.call, || job.encoded());
-        let unfinished = audit::CancelGuard::new(calls, &begun);
+        let unfinished = audit::CancelledCallAuditGuard::new(calls, &begun);
         let ended = self.run_authorized(job, permit).await;
         unfinished.disarm();
         let error = ended.as_ref().err().map(Failure::reason);
@@ -248,7 +248,7 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Runs a job if its caller has a role for this method, and is within its rate limit.
-    async fn run_authorized(&self, job: Box<dyn AnyJob + '_>, permit: Option<Permit>) -> Result<(), Failure> {
+    async fn run_authorized(&self, job: Box<dyn TypeErasedJob + '_>, permit: Option<Permit>) -> Result<(), Failure> {
         self.check_roles().await?;
         // Check the rate limit after authorization, so that an unauthorized caller cannot use up a
         // realm's limit.
@@ -279,7 +279,7 @@ impl<'a> CallGroup<'a> {
 
     /// Ends the group's only call. A rate-limit error may be delayed, to slow down a client that
     /// floods the node.
-    pub(super) async fn end_only_call<T>(
+    pub(super) async fn end_single_call<T>(
         mut self,
         result: Result<T, Failure>,
     ) -> Result<Response<T>, Status> {

@@ -44,7 +44,7 @@ impl ExecuteOnLeader<Service> for v1::RecordConsentRequest {
 
 /// The consents of an account, or of the account that it was merged into. The merge is looked up
 /// only if the account has no consents of its own, so the usual read needs one row.
-fn consents_of_person(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
+fn consents_of_account_or_survivor(rows: &RowView, id: &AccountId) -> Result<Consents, EngineError> {
     let mut found = rows.get::<kind::Consents>(id)?;
     if found.is_none()
         && let Some(person) = find_final_survivor(rows, id)?.filter(|person| person.id != *id)
@@ -61,7 +61,7 @@ impl Read for v1::ListConsentsRequest {
         let found = fresh.read(|rows| {
             Ok((
                 find_account(rows, &read.account)?,
-                consents_of_person(rows, &read.account)?,
+                consents_of_account_or_survivor(rows, &read.account)?,
             ))
         });
         let (account, consents) = found.await?;
@@ -118,7 +118,7 @@ impl Read for v1::BatchGetPurposeKeysRequest {
         let mut names = self.names.into_iter();
         for ids in accounts.chunks(READINGS_PER_FETCH) {
             for (consents, name) in fresh
-                .read_each(ids, consents_of_person)
+                .read_each(ids, consents_of_account_or_survivor)
                 .await?
                 .into_iter()
                 .zip(&mut names)

@@ -71,7 +71,7 @@ impl Read for v1::GetLoginRecordRequest {
 }
 
 /// Executes a mutation. Returns its result, the rows after it, and their log index.
-async fn execute_and_read(
+async fn execute_and_view_rows(
     calls: &Calls,
     mutation: mutations::WriteRequest,
     call: &Call,
@@ -106,7 +106,7 @@ fn credential_id_of(operation: &accounts::Operation) -> Option<CredentialId> {
     }
 }
 
-fn kept_session_feature(session: Option<&v1::KeptSession>) -> Option<Feature> {
+fn feature_required_to_keep_session(session: Option<&v1::KeptSession>) -> Option<Feature> {
     session.map(|session| match session.required {
         true => Feature::RequiredSessions,
         false => Feature::Sessions,
@@ -131,7 +131,7 @@ macro_rules! credential_mutations {
                 ) -> Result<Self::Response, Failure> {
                     let mutation = $convert(self)?;
                     let id = credential_id_of(&mutation.operation);
-                    let (done, rows, index) = execute_and_read(calls, mutation, call, permit).await?;
+                    let (done, rows, index) = execute_and_view_rows(calls, mutation, call, permit).await?;
                     let credential = match id {
                         Some(id) => read_credential(&calls.shard, &rows, &done.account.id, id)?,
                         None => None,
@@ -149,15 +149,15 @@ macro_rules! credential_mutations {
 
 credential_mutations! {
     AddCredentialRequest => messages::add_credential,
-        |add| kept_session_feature(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
+        |add| feature_required_to_keep_session(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
     ReplaceCredentialRequest => messages::replace_credential,
-        |new| kept_session_feature(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
+        |new| feature_required_to_keep_session(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
 }
 
 impl ExecuteOnLeader<Service> for v1::RevokeCredentialRequest {
     fn feature(&self) -> Option<Feature> {
         let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
-        kept_session_feature(self.kept_session.as_ref()).max(of_etag)
+        feature_required_to_keep_session(self.kept_session.as_ref()).max(of_etag)
     }
 
     async fn run(
@@ -227,7 +227,7 @@ async fn execute_login(
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(v1::RecordLoginResponse, ItemStepResults), Failure> {
-    let (done, rows, index) = execute_and_read(calls, login, call, permit).await?;
+    let (done, rows, index) = execute_and_view_rows(calls, login, call, permit).await?;
     let row = rows
         .get::<kind::Activity>(&done.account.id)
         .map_err(|error| calls.shard.stop_on_unreadable_row(&error))?;

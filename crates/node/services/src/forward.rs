@@ -13,7 +13,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::ForwardObserver;
+use holdfast_node_calls::telemetry::ForwardedRequestObserver;
 use holdfast_node_members::{
     auto_join, divergence, fitness, joining, messages, node_id, rebuilding, removal, roster, zones,
 };
@@ -48,7 +48,7 @@ impl ForwardService for Service {
             trace,
             deadline: Deadline::after(std::time::Duration::from_millis(message.deadline_ms.into())),
         };
-        let mut running = ForwardObserver::begin(&self.calls, &message.method, &call.trace);
+        let mut running = ForwardedRequestObserver::begin(&self.calls, &message.method, &call.trace);
         let work = Box::pin(forwarded::execute(
             &self.calls,
             &message.method,
@@ -121,7 +121,7 @@ impl ForwardService for Service {
 fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) -> ReportReply {
     let status = observer.shard.group.status();
     let applied_index = observer.shard.group.applied_index();
-    let reported = request.digest.as_ref().and_then(divergence::from_message);
+    let reported = request.digest.as_ref().and_then(divergence::digest_from_message);
     if reported.is_some_and(|reported| divergence::is_new_divergence(&observer.members, sender, reported)) {
         // The state digests differ. This node may be the one that diverged, so it starts a
         // comparison too.
@@ -156,11 +156,11 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
         sender_id_used: roster::is_node_id_used(&observer.shard, sender),
         joined: joining::has_joined(&observer.shard),
         directory: observer.shard.group.directory().to_vec().into(),
-        sender_removed_by: roster::removing_membership_id(&observer.shard, sender),
+        sender_removed_by: roster::membership_id_after_removal(&observer.shard, sender),
         peer_port: observer.node.config.listen_peer().port().into(),
         client_port: observer.node.config.listen_client().port().into(),
         admin_port: observer.node.config.listen_admin().port().into(),
-        digests: digests.map(divergence::to_message).collect(),
+        digests: digests.map(divergence::digest_to_message).collect(),
         location: messages::location(&observer.node.config.location()),
         silent_members: observer.members.contacts.unreachable(),
         lacks_leader: observer.shard.group.confirmed_leader().is_none(),

@@ -25,7 +25,7 @@ use prost::Message;
 
 use super::account::RESPONSE_BYTES_MAX;
 use crate::leader_reads::Read;
-use crate::point_reads::{CacheFootprint, Found, PointRead, Query, ReadContext};
+use crate::point_reads::{ReadFootprintFn, Found, PointRead, Query, ReadContext};
 
 impl PointRead for v1::GetAccountRequest {
     type Query = GetAccount;
@@ -50,7 +50,7 @@ impl Query for GetAccount {
 
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
         Ok(
-            cached_encoding(&on.fresh, &self.account, &self.mask)
+            cached_encoded_account(&on.fresh, &self.account, &self.mask)
                 .map(|account| account_response(account, on)),
         )
     }
@@ -63,7 +63,7 @@ impl Query for GetAccount {
         &self,
         rows: Self::Rows,
         on: &ReadContext<'_>,
-        warm: CacheFootprint<'_>,
+        warm: ReadFootprintFn<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let account = require_readable(rows).map_err(Problem::account_not_readable)?;
         let id = account.id.clone();
@@ -137,7 +137,7 @@ async fn encoded_accounts(
     mask: &ReadMask,
     redactor: HoldRedactor<'_>,
 ) -> Result<Vec<Option<Bytes>>, Failure> {
-    let mut all: Vec<_> = ids.iter().map(|id| cached_encoding(fresh, id, mask)).collect();
+    let mut all: Vec<_> = ids.iter().map(|id| cached_encoded_account(fresh, id, mask)).collect();
     let others: Vec<usize> = (0..ids.len()).filter(|at| all[*at].is_none()).collect();
     let found = fresh.read_each(&others, |rows, at| accounts::read_account(rows, &ids[*at]));
     for (found, at) in found.await?.into_iter().zip(others) {
@@ -151,7 +151,7 @@ async fn encoded_accounts(
 }
 
 /// The cached encoding of the account that is stored under exactly this ID, if there is one.
-fn cached_encoding(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Bytes> {
+fn cached_encoded_account(fresh: &FreshRows<'_>, id: &AccountId, mask: &ReadMask) -> Option<Bytes> {
     let key = mask
         .selects_all()
         .then(|| schema::account::key(fresh.realm(), id))?;

@@ -54,7 +54,7 @@ impl Service {
             }
             let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
             let _reserved = policy
-                .map(|policy| policy.reserve_for_write(&self.calls, &call))
+                .map(|policy| policy.reserve_quota_for_write(&self.calls, &call))
                 .transpose()?;
             let mut response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
             M::redact(&mut response, self.redactor(&call));
@@ -110,7 +110,7 @@ impl Service {
         Box::pin(async move {
             let (metadata, extensions, message) = request.into_parts();
             let head = Request::from_parts(metadata, extensions, ());
-            let (mut call, arrival) = self.identify_call(M::METHOD, head).await?;
+            let (mut call, arrival) = self.build_call_context(M::METHOD, head).await?;
             call.realm = message.realm();
             let (traces, mut only) = (vec![call.trace.clone()], None);
             let call_group = CallGroup::begin(&self.calls, M::METHOD, call, arrival, traces);
@@ -126,7 +126,7 @@ impl Service {
 }
 
 /// Redacts the response of a read for its caller, and counts and audits the accounts in it.
-pub(super) fn disclose<M: DisclosesAccounts + Rpc>(
+pub(super) fn redact_and_record_disclosure<M: DisclosesAccounts + Rpc>(
     calls: &Calls,
     call: &Call,
     message: &M,

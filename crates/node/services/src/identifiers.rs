@@ -82,7 +82,7 @@ impl ExecuteOnLeader<Service> for v1::RedeemVerificationCodeRequest {
 }
 
 /// The seed of the verification code that this operation creates.
-fn code_seed_of(operation: &Operation) -> Option<Secret<RequestId>> {
+fn verification_code_seed(operation: &Operation) -> Option<Secret<RequestId>> {
     match operation {
         Operation::Identifier(IdentifierOperation::CreateCode(new)) => Some(new.seed.clone()),
         _ => None,
@@ -97,7 +97,7 @@ impl ExecuteOnLeader<Service> for v1::CreateVerificationCodeRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::CreateVerificationCodeResponse, Failure> {
         let mutation = messages::create_verification_code(self)?;
-        let Some(seed) = code_seed_of(&mutation.operation) else {
+        let Some(seed) = verification_code_seed(&mutation.operation) else {
             return Err(Failure::new(
                 Reason::Internal,
                 "the request does not create a code",

@@ -16,8 +16,8 @@ use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
-use crate::item_reads::{declared_collection, find, found_or_error, invalid, realm_of, require_readable};
-use crate::point_reads::{CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse};
+use crate::item_reads::{declared_collection, read_item, found_or_error, invalid, realm_of, require_readable};
+use crate::point_reads::{ReadFootprintFn, Found, PointRead, Query, ReadContext, ReadyResponse};
 
 impl PointRead for v1::GetItemRequest {
     type Query = GetItems;
@@ -45,14 +45,14 @@ impl Query for GetItems {
     }
 
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError> {
-        find(rows, &self.keys[0], clock)
+        read_item(rows, &self.keys[0], clock)
     }
 
     fn finish(
         &self,
         rows: Self::Rows,
         on: &ReadContext<'_>,
-        _: CacheFootprint<'_>,
+        _: ReadFootprintFn<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (account, item) = found_or_error(rows)?;
         let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
@@ -141,7 +141,7 @@ impl Query for LookupItem {
         &self,
         (keyed, account): Self::Rows,
         on: &ReadContext<'_>,
-        warm: CacheFootprint<'_>,
+        warm: ReadFootprintFn<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
         let (id, account_state, item) = match keyed {
             ItemKeyLookup::Item(id, account_state, item) => (id, account_state, item),

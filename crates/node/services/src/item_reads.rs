@@ -103,7 +103,7 @@ pub(super) fn declared_collection<'f>(
 
 /// Reads an item. In a collection with unique keys, the account ID `-` means whichever account has
 /// the key.
-pub(super) fn find(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
+pub(super) fn read_item(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
     let rules = || rows.realm().config.collections.get(&key.place.collection);
     if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
         return accounts::find_item(rows, rows.realm(), key, clock);
@@ -171,7 +171,7 @@ async fn read_batch(
         if bytes > RESPONSE_BYTES_MAX {
             break;
         }
-        let found = fresh.read_each(keys, |rows, key| find(rows, key, clock));
+        let found = fresh.read_each(keys, |rows, key| read_item(rows, key, clock));
         for ((found, key), name) in found.await?.into_iter().zip(keys).zip(&mut names) {
             match found {
                 Found::In(owner, Some(item)) => {
@@ -248,7 +248,7 @@ impl Read for v1::ListItemsRequest {
             let (answer, end) = page.read_page().await?;
             if fresh.may_serve_expiring_items(end).await? {
                 if list.collection.as_deref() == Some(HELD_ITEMS_COLLECTION) {
-                    Box::pin(audit_held_reads(calls, call, &list, &answer.items)).await;
+                    Box::pin(audit_reads_under_legal_hold(calls, call, &list, &answer.items)).await;
                 }
                 return Ok(answer);
             }
@@ -258,7 +258,7 @@ impl Read for v1::ListItemsRequest {
 
 /// Writes an audit record for each account whose items under legal hold were read, as
 /// `GetHeldAccount` does.
-async fn audit_held_reads(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
+async fn audit_reads_under_legal_hold(calls: &Calls, call: &Call, list: &ListItems, items: &[v1::Item]) {
     let named = list.account.as_ref().map(|id| account_name(&list.realm, id));
     let owners = items.iter().map(|item| messages::account_of(&item.name));
     for account in owners.chain(named.as_deref()).collect::<BTreeSet<_>>() {
@@ -296,7 +296,7 @@ impl ItemPage<'_> {
         let (fresh, list, shard) = (self.fresh, self.list, &self.calls.shard);
         let account = self.owner.as_ref().map(|(id, _)| id.clone());
         let has_uncopied = match &account {
-            Some(id) => self.includes_ended_held_items(id).await?,
+            Some(id) => self.lists_ended_items_under_hold(id).await?,
             None => false,
         };
         let scope = match (&account, &list.collection) {
@@ -324,7 +324,7 @@ impl ItemPage<'_> {
             let ScannedItem { position, item } = row.map_err(|error| shard.stop_on_unreadable_row(&error))?;
             scanned += 1;
             if let Some((key, item)) = item
-                && let Some((key, item)) = self.list_entry(key, item).await?
+                && let Some((key, item)) = self.item_as_listed(key, item).await?
             {
                 end = earliest_expiry(end, &item);
                 let name = messages::item_name(&list.realm, &key.account, &key.place);
@@ -347,8 +347,8 @@ impl ItemPage<'_> {
     }
 
     /// A stored item as the list returns it. `None`: the list omits it.
-    async fn list_entry(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
-        if key.place.is_internal() || !self.includes_ended_held_items(&key.account).await? {
+    async fn item_as_listed(&mut self, key: ItemKey, item: Item) -> Result<Option<(ItemKey, Item)>, Failure> {
+        if key.place.is_internal() || !self.lists_ended_items_under_hold(&key.account).await? {
             return Ok(self.is_in_list(&key, &item).await?.then_some((key, item)));
         }
         let clock = self.clock;
@@ -364,7 +364,7 @@ impl ItemPage<'_> {
     /// Whether the list must include this account's expired or revoked items, because it is under
     /// legal hold. A hold preserves a copy of an item only when its row is removed, which can be
     /// days after a session has ended.
-    async fn includes_ended_held_items(&mut self, account: &AccountId) -> Result<bool, Failure> {
+    async fn lists_ended_items_under_hold(&mut self, account: &AccountId) -> Result<bool, Failure> {
         if self.list.collection.as_deref() != Some(HELD_ITEMS_COLLECTION) {
             return Ok(false);
         }

@@ -10,7 +10,7 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{execute, execute_all, requests_of};
+use holdfast_node_calls::mutations::{execute, execute_all, prepare_requests};
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::Done;
 use holdfast_types::{Feature, Item, RealmId};
@@ -47,7 +47,7 @@ impl ItemService for Service {
 }
 
 /// The parts of a transaction's request that are needed to build its response.
-struct ResponseShape {
+struct ResponseOptions {
     /// The mask of the account. `None`: the account does not change, and is not returned.
     mask: Option<ReadMask>,
     /// Whether the request has the wildcard `-` as its account ID, so that the account is found by
@@ -55,10 +55,10 @@ struct ResponseShape {
     by_key: bool,
 }
 
-impl ResponseShape {
+impl ResponseOptions {
     fn of(mutation: &mutations::WriteRequest) -> Self {
         let transaction = mutation.operation.transaction();
-        ResponseShape {
+        ResponseOptions {
             mask: transaction
                 .filter(|one| one.changes_account() || one.creates())
                 .map(|_| mutation.mask.clone()),
@@ -83,10 +83,10 @@ macro_rules! item_mutations {
                     permit: Option<Arc<Permit>>,
                 ) -> Result<Self::Response, Failure> {
                     let mutation = transactions::$convert(self)?;
-                    let shape = ResponseShape::of(&mutation);
+                    let shape = ResponseOptions::of(&mutation);
                     let (realm, done) = execute(calls, mutation, call, permit).await?;
                     let token = calls.shard.token(done.realm, done.index);
-                    let respond: fn(&RealmId, ResponseShape, Done, Bytes) -> Self::Response = $respond;
+                    let respond: fn(&RealmId, ResponseOptions, Done, Bytes) -> Self::Response = $respond;
                     Ok(respond(&realm, shape, done, token))
                 }
             }
@@ -126,7 +126,7 @@ fn required_feature(request: &v1::TransactRequest) -> Option<Feature> {
 
 fn slide_session_response(
     _: &RealmId,
-    _: ResponseShape,
+    _: ResponseOptions,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::SlideSessionResponse {
@@ -138,7 +138,7 @@ fn slide_session_response(
 
 fn rotate_session_response(
     _: &RealmId,
-    _: ResponseShape,
+    _: ResponseOptions,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::RotateSessionResponse {
@@ -152,7 +152,7 @@ fn rotate_session_response(
 
 fn put_item_response(
     _: &RealmId,
-    _: ResponseShape,
+    _: ResponseOptions,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::PutItemResponse {
@@ -165,7 +165,7 @@ fn put_item_response(
 
 fn update_item_response(
     _: &RealmId,
-    _: ResponseShape,
+    _: ResponseOptions,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::UpdateItemResponse {
@@ -176,19 +176,19 @@ fn update_item_response(
     }
 }
 
-fn taken_item(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
+fn taken_item_message(realm: &RealmId, (key, item): (ItemKey, Item)) -> v1::Item {
     items::to_message(items::item_name(realm, &key.account, &key.place), item)
 }
 
 fn take_item_response(
     realm: &RealmId,
-    _: ResponseShape,
+    _: ResponseOptions,
     mut done: Done,
     consistency_token: Bytes,
 ) -> v1::TakeItemResponse {
     let state = (!done.account.id.is_realm()).then(|| accounts::state(done.account.state()));
     v1::TakeItemResponse {
-        item: done.taken.pop().map(|one| taken_item(realm, one)),
+        item: done.taken.pop().map(|one| taken_item_message(realm, one)),
         account_id: done.account.id.to_string(),
         account_state: state.unwrap_or_default().into(),
         consistency_token,
@@ -197,7 +197,7 @@ fn take_item_response(
 
 fn increment_item_response(
     realm: &RealmId,
-    shape: ResponseShape,
+    shape: ResponseOptions,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::IncrementItemResponse {
@@ -215,7 +215,7 @@ fn increment_item_response(
 
 fn transact_response(
     realm: &RealmId,
-    shape: ResponseShape,
+    shape: ResponseOptions,
     done: Done,
     consistency_token: Bytes,
 ) -> v1::TransactResponse {
@@ -228,7 +228,7 @@ fn transact_response(
     let taken = done.taken.into_iter().map(|one| v1::Item {
         etag: String::new(),
         expire_time: None,
-        ..taken_item(realm, one)
+        ..taken_item_message(realm, one)
     });
     let mut response = v1::TransactResponse {
         taken: taken.collect(),
@@ -259,11 +259,11 @@ impl ExecuteOnLeader<Service> for v1::BatchTransactRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         let all = transactions::batch_transact(self)?;
-        let shape: Vec<Option<ResponseShape>> = all
+        let shape: Vec<Option<ResponseOptions>> = all
             .iter()
-            .map(|one| one.as_ref().ok().map(ResponseShape::of))
+            .map(|one| one.as_ref().ok().map(ResponseOptions::of))
             .collect();
-        let requests = requests_of(&calls.writer, all, call).await?;
+        let requests = prepare_requests(&calls.writer, all, call).await?;
         let answers =
             results_or_batch_failure(execute_all(calls, requests, call, permit, Box::pin(ready(()))).await?)?;
         let mut response = v1::BatchTransactResponse::default();

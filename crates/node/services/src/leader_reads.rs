@@ -18,7 +18,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::READS_FORWARDED_TOTAL;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::forwardable::{ErasedRequest, Forwardable, RequestAndResponse};
+use holdfast_node_calls::forwardable::{TypeErasedRequest, Forwardable, RequestAndResponse};
 use holdfast_node_calls::router;
 use holdfast_node_shard::Shard;
 use holdfast_wire::status::reason_is_final_for_request_id;
@@ -93,7 +93,7 @@ pub(crate) async fn answer_hedged<M: Read>(
 async fn race_with_leader(
     shard: &Shard,
     here: Pin<&mut (dyn Future<Output = Result<(), Failure>> + Send + '_)>,
-    exchange: &mut dyn ErasedRequest,
+    exchange: &mut dyn TypeErasedRequest,
     call: &Call,
     delay: Duration,
 ) -> Result<(), Failure> {
@@ -115,7 +115,7 @@ async fn race_with_leader(
 /// or its release does not accept forwarded reads.
 async fn ask_leader(
     shard: &Shard,
-    exchange: &mut dyn ErasedRequest,
+    exchange: &mut dyn TypeErasedRequest,
     call: &Call,
 ) -> Option<Result<(), Failure>> {
     let leader = shard.leadership().leader?;

@@ -53,7 +53,7 @@ struct LoginData {
 }
 
 /// Why there is no account to log in to.
-enum LoginMiss {
+enum LoginLookupError {
     /// The account does not exist (`None`), or cannot be read in this state.
     Account(Option<AccountState>),
     Identifier,
@@ -65,7 +65,7 @@ enum LoginMiss {
 }
 
 impl LoginRows<'_> {
-    fn read_login_data(&self, wanted: &LoginAccount) -> Result<Result<LoginData, LoginMiss>, EngineError> {
+    fn read_login_data(&self, wanted: &LoginAccount) -> Result<Result<LoginData, LoginLookupError>, EngineError> {
         let (account, matched) = match self.find_login_account(wanted)? {
             Ok(found) => found,
             Err(missing) => return Ok(Err(missing)),
@@ -87,42 +87,42 @@ impl LoginRows<'_> {
     fn find_login_account(
         &self,
         wanted: &LoginAccount,
-    ) -> Result<Result<(Account, Option<Identifier>), LoginMiss>, EngineError> {
+    ) -> Result<Result<(Account, Option<Identifier>), LoginLookupError>, EngineError> {
         Ok(match wanted {
             LoginAccount::Passkey(raw_id) => match accounts::look_up_passkey(self, raw_id)? {
                 Some(account) => Ok((account, None)),
-                None if passkey_sweep::is_complete(self.rows.stored())? => Err(LoginMiss::Passkey),
-                None => Err(LoginMiss::PasskeyIndex),
+                None if passkey_sweep::is_complete(self.rows.stored())? => Err(LoginLookupError::Passkey),
+                None => Err(LoginLookupError::PasskeyIndex),
             },
             LoginAccount::Known(id) => match accounts::find_account(self, id)?.map(|row| row.value) {
                 Some(account) if account.state() != AccountState::Deleted => Ok((account, None)),
-                other => Err(LoginMiss::Account(other.map(|account| account.state()))),
+                other => Err(LoginLookupError::Account(other.map(|account| account.state()))),
             },
             LoginAccount::Typed(name) => match accounts::look_up_login(self, name, self.rows.realm())? {
                 LookupResult::Found(account, matched) => Ok((*account, Some(matched))),
-                LookupResult::Nothing => Err(LoginMiss::Identifier),
-                LookupResult::Disagreement => Err(LoginMiss::Disagreement),
+                LookupResult::Nothing => Err(LoginLookupError::Identifier),
+                LookupResult::Disagreement => Err(LoginLookupError::Disagreement),
             },
         })
     }
 }
 
-impl LoginMiss {
+impl LoginLookupError {
     fn into_failure(self, shard: &Shard) -> Failure {
         match self {
-            LoginMiss::Account(state) => Problem::account_not_readable(state).into(),
-            LoginMiss::Identifier | LoginMiss::Disagreement => Failure::new(
+            LoginLookupError::Account(state) => Problem::account_not_readable(state).into(),
+            LoginLookupError::Identifier | LoginLookupError::Disagreement => Failure::new(
                 Reason::IdentifierNotFound,
                 "no account that can be logged in to matches this identifier",
             ),
-            LoginMiss::Passkey => Failure::new(
+            LoginLookupError::Passkey => Failure::new(
                 Reason::CredentialNotFound,
                 "no account has a passkey with this id",
             ),
-            LoginMiss::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
+            LoginLookupError::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
                 feature_level::upgrade_not_final_error()
             }
-            LoginMiss::PasskeyIndex => {
+            LoginLookupError::PasskeyIndex => {
                 let why = "the leader is still indexing the passkeys; until then, name the account";
                 let problem = Problem::new(Reason::IndexNotReady, why);
                 problem.retry_after(Duration::from_secs(1)).into()
@@ -179,7 +179,7 @@ pub(super) async fn login_record(
         let mut login = match login.await? {
             Ok(login) => login,
             // The identifier's index row and its account disagree, so retry as a linearizable read.
-            Err(LoginMiss::Disagreement) if again => {
+            Err(LoginLookupError::Disagreement) if again => {
                 again = false;
                 read.freshness = Freshness::default();
                 continue;

@@ -17,7 +17,7 @@ use holdfast_wire::convert::realms;
 use holdfast_wire::v1;
 
 use super::Service;
-use super::realm::realm_with_etag;
+use super::realm::realm_if_etag_matches;
 
 impl ExecuteOnLeader<Service> for v1::SetMirrorRequest {
     async fn run(
@@ -43,7 +43,7 @@ fn evaluate_set_mirror(
     request: &SetMirror,
     call: &Call,
 ) -> Result<WriteDecision<Realm>, Failure> {
-    let found = realm_with_etag(shard, view, &request.realm, &request.etag)?;
+    let found = realm_if_etag_matches(shard, view, &request.realm, &request.etag)?;
     let mut realm = found.value.clone();
     realm.revision += 1;
     let before = std::mem::replace(&mut realm.config.mirror, request.mirror.clone());

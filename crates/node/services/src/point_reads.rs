@@ -28,15 +28,15 @@ use holdfast_types::Millis;
 use tonic::{Response, Status};
 
 pub(crate) use self::query::{
-    CacheFootprint, Found, PointRead, Query, ReadContext, ReadyResponse, panic_error,
+    ReadFootprintFn, Found, PointRead, Query, ReadContext, ReadyResponse, panic_error,
 };
-use self::query::{FirstAttempt, PendingQueryRead, catch_panic};
+use self::query::{InMemoryReadOutcome, PendingQueryRead, catch_panic};
 use crate::call_group::CallGroup;
 use crate::handlers;
 use crate::leader_reads::{self, HEDGE_DELAY};
 
 /// The memory charged for a waiting read, in addition to its request.
-pub(crate) const OVERHEAD_BYTES: usize = 512;
+pub(crate) const WAITING_READ_OVERHEAD_BYTES: usize = 512;
 
 /// Receives the response to the call at an index. Returns whether the task should yield now.
 pub(crate) type ReplyFn<'r, R> =
@@ -58,7 +58,7 @@ pub(crate) async fn answer_all<M: PointRead>(
         reply,
         deferred: Vec::new(),
     };
-    scope.run(reads.answer_group(calls, &call)).await;
+    scope.run(reads.admit_and_answer_reads(calls, &call)).await;
     if !reads.deferred.is_empty() {
         // Boxed. Otherwise every read would reserve memory for this rare step.
         Box::pin(reads.answer_deferred()).await;
@@ -90,8 +90,8 @@ struct CacheMiss<Q> {
 
 impl<M: PointRead> ReadBatch<'_, '_, M> {
     /// Admits the group, and answers its reads from memory or after one shared fetch.
-    async fn answer_group(&mut self, calls: &Calls, call: &Call) {
-        let bytes = self.messages.iter().map(|one| one.encoded_len() + OVERHEAD_BYTES);
+    async fn admit_and_answer_reads(&mut self, calls: &Calls, call: &Call) {
+        let bytes = self.messages.iter().map(|one| one.encoded_len() + WAITING_READ_OVERHEAD_BYTES);
         let admitted = async {
             let permit = self.call_group.permit(bytes.sum())?;
             self.call_group.check_roles().await.map(|()| permit)
@@ -141,10 +141,10 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         let mut overdue = on.fresh.expiry_wait_threshold();
         for (at, query) in queries {
             let found = match on.begin(&query) {
-                Ok(FirstAttempt::Found(found)) => Ok(found),
+                Ok(InMemoryReadOutcome::Found(found)) => Ok(found),
                 // Each read that waits for the disk needs an admission permit. The first such read
                 // uses the permit that the group already holds.
-                Ok(FirstAttempt::Missing(reading)) => {
+                Ok(InMemoryReadOutcome::Missing(reading)) => {
                     match misses.first().map(|_| self.call_group.permit(0)).transpose() {
                         Ok(permit) => {
                             let _permit = permit.flatten();
@@ -214,7 +214,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             return false;
         }
         let shown =
-            found.and_then(|found| handlers::disclose(on.calls, on.call, &self.messages[at], found.response));
+            found.and_then(|found| handlers::redact_and_record_disclosure(on.calls, on.call, &self.messages[at], found.response));
         (self.reply)(at, self.call_group.end(at, shown))
     }
 
@@ -239,7 +239,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
                     }
                     DeferredAction::Refuse(failure) => Err(failure),
                 };
-                (at, call_group.end_only_call(result).await)
+                (at, call_group.end_single_call(result).await)
             });
         }
         while let Some((at, answer)) = running.next().await {
@@ -257,5 +257,5 @@ async fn retry_read<M: PointRead>(
     let _permit = call_group.permit(message.encoded_len())?;
     let response = leader_reads::answer_hedged(calls, message.clone(), call, delay).await;
     call_group.check_roles().await?;
-    handlers::disclose(calls, call, message, response?.into())
+    handlers::redact_and_record_disclosure(calls, call, message, response?.into())
 }

@@ -40,7 +40,7 @@ impl PrivacyAdminService for Service {
     ) -> Result<Response<v1::GetPrivacyStatusResponse>, Status> {
         self.call(request, async |_, _, _| {
             let privacy = &self.observer.privacy;
-            let mut members = privacy.member_progress().await;
+            let mut members = privacy.member_privacy_statuses().await;
             // A member may have been removed while this node collected the members' reports. Drop
             // its report, because the erasure progress read below does not cover it.
             let (present, me) = (self.shard.group.members(), self.shard.node.id());
@@ -55,7 +55,7 @@ impl PrivacyAdminService for Service {
                 ordered_number: stages.order().number,
                 clean_number: stages.clean,
                 final_number: stages.settled,
-                oldest_unclean_time: privacy.node_progress().oldest_unclean_time,
+                oldest_unclean_time: privacy.node_privacy_status().oldest_unclean_time,
             };
             Ok(v1::GetPrivacyStatusResponse {
                 erasures: Some(erasures),

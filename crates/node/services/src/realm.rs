@@ -114,7 +114,7 @@ impl ExecuteOnLeader<Service> for v1::UpdateRealmRequest {
 }
 
 /// The realm, or an error if its etag differs from `etag`.
-pub(super) fn realm_with_etag(
+pub(super) fn realm_if_etag_matches(
     shard: &Shard,
     view: &Arc<dyn View>,
     realm: &RealmId,
@@ -144,7 +144,7 @@ async fn check_collection_changes(
     }
     read_barrier(&calls.shard, call.deadline).await?;
     let view = calls.shard.group.view();
-    let realm = &realm_with_etag(&calls.shard, &view, &update.realm, &update.etag)?.value;
+    let realm = &realm_if_etag_matches(&calls.shard, &view, &update.realm, &update.etag)?.value;
     let after = update.rules.apply(&realm.config);
     declarations::check(&calls.writer, view, realm, &after, call.deadline).await
 }
@@ -156,7 +156,7 @@ fn evaluate_realm_update(
     update: &messages::UpdateRealm,
     call: &Call,
 ) -> Result<WriteDecision<Realm>, Failure> {
-    let found = realm_with_etag(shard, view, &update.realm, &update.etag)?;
+    let found = realm_if_etag_matches(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
     let (stamp, safe_time) = (shard.machine_state_in(&**view)?.stamp, shard.safe_time(&**view)?);
     let mut violations = Vec::new();

@@ -19,7 +19,7 @@ use holdfast_wire::v1;
 use self::subject::SubjectLookup;
 use crate::leader_reads::Read;
 
-const NOT_COVERED_TEXT: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, items in collections of the realm, and freed blocks of disks";
+const NOT_COVERED_BY_ERASURE_TEXT: &str = "exports, copies outside the backup place, removed members, the log lines of nodes, keys that a service has kept, items in collections of the realm, and freed blocks of disks";
 
 impl Read for v1::GetErasureReceiptRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<Self::Response, Failure> {
@@ -112,6 +112,6 @@ fn erasure_progress_lines(
         ("acknowledged by", list(&answer.acknowledged_consumers)),
         ("not acknowledged by", list(&answer.pending_consumers)),
         ("remains", remains.into()),
-        ("not covered", NOT_COVERED_TEXT.into()),
+        ("not covered", NOT_COVERED_BY_ERASURE_TEXT.into()),
     ]
 }

@@ -22,7 +22,7 @@ use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 
 use super::Service;
-use super::roles::{check_token_name, is_authenticated};
+use super::roles::{check_token_caller_name, is_authenticated};
 
 impl ExecuteOnLeader<Service> for v1::RevokeCertificateRequest {
     async fn run(
@@ -41,7 +41,7 @@ impl ExecuteOnLeader<Service> for v1::RevokeCertificateRequest {
         if !revoke.undo {
             require_certificate_unused(&calls.shard, call, &revoke.serial).await?;
         }
-        let rules = change_rules(calls, call, |rules, now| set_revoked(rules, &revoke, now)).await?;
+        let rules = change_access_rules(calls, call, |rules, now| set_certificate_revoked(rules, &revoke, now)).await?;
         Ok(v1::RevokeCertificateResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -59,10 +59,10 @@ impl ExecuteOnLeader<Service> for v1::StopCallerRequest {
     ) -> Result<v1::StopCallerResponse, Failure> {
         let request = messages::stop_caller(self)?;
         if !request.undo {
-            check_token_name(&calls.node, "caller", &request.caller, true)?;
+            check_token_caller_name(&calls.node, "caller", &request.caller, true)?;
         }
         feature_level::ensure_feature(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
-        let rules = change_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
+        let rules = change_access_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -71,7 +71,7 @@ impl ExecuteOnLeader<Service> for v1::StopCallerRequest {
 }
 
 /// Applies `edit` to the access rules, and stores them if it returns `true`.
-async fn change_rules(
+async fn change_access_rules(
     calls: &Calls,
     call: &Call,
     edit: impl Fn(&mut AccessRules, Millis) -> Result<bool, Problem>,
@@ -114,7 +114,7 @@ fn set_caller_stopped(
 }
 
 /// Adds or removes a revocation. Returns `false` if the rules already are as requested.
-fn set_revoked(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis) -> Result<bool, Problem> {
+fn set_certificate_revoked(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis) -> Result<bool, Problem> {
     match (revoke.undo, rules.revoked.contains_key(&revoke.serial)) {
         (false, true) | (true, false) => return Ok(false),
         (true, true) => rules.revoked.remove(&revoke.serial),
@@ -184,14 +184,14 @@ mod tests {
         };
         let mut rules = AccessRules::default();
         for number in 0..REVOKED_CERTIFICATES_MAX {
-            assert!(set_revoked(&mut rules, &request(number, false), Millis(1)).unwrap());
+            assert!(set_certificate_revoked(&mut rules, &request(number, false), Millis(1)).unwrap());
         }
         let full = rules.clone();
-        assert!(!set_revoked(&mut rules, &request(0, false), Millis(2)).unwrap());
+        assert!(!set_certificate_revoked(&mut rules, &request(0, false), Millis(2)).unwrap());
         let one_more = request(REVOKED_CERTIFICATES_MAX, false);
-        let refused = set_revoked(&mut rules, &one_more, Millis(2)).unwrap_err();
+        let refused = set_certificate_revoked(&mut rules, &one_more, Millis(2)).unwrap_err();
         assert_eq!((refused.reason, &rules), (Reason::LimitExceeded, &full));
-        assert!(set_revoked(&mut rules, &request(0, true), Millis(2)).unwrap());
-        assert!(set_revoked(&mut rules, &one_more, Millis(2)).unwrap());
+        assert!(set_certificate_revoked(&mut rules, &request(0, true), Millis(2)).unwrap());
+        assert!(set_certificate_revoked(&mut rules, &one_more, Millis(2)).unwrap());
     }
 }

@@ -157,7 +157,7 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
 /// Rejects a caller name that no bearer token can have, because a rule that blocks that name would
 /// silently have no effect. A rule that grants roles (`refuses` is `false`) may name a token issuer
 /// that is not configured yet.
-pub(super) fn check_token_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
+pub(super) fn check_token_caller_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
     let of_token = name
         .trim_start_matches(CALLER_PATTERN_PREFIX)
         .strip_prefix(TOKEN_CALLER_PREFIX);
@@ -192,7 +192,7 @@ fn updated_rules(
     if let AccessChange::Set(new, _) = change {
         let mut given = new.iter().filter(|(_, roles)| !roles.is_empty());
         given.try_for_each(|(name, roles)| {
-            check_token_name(node, "rules", name, roles.contains(&Role::None))
+            check_token_caller_name(node, "rules", name, roles.contains(&Role::None))
         })?;
     }
     rules.changed(change, name).map_err(|refusal| match refusal {

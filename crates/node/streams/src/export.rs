@@ -83,7 +83,7 @@ pub async fn start(
             ));
             let export =
                 access::run_while_authorized(&streams.shard, methods::EXPORT_ACCOUNTS.callers, &call, export);
-            let ended = outbox.fill_and_drain(&streams.shard, export).await;
+            let ended = outbox.produce_and_wait_until_read(&streams.shard, export).await;
             outbox.end(ended);
             drop(permit);
         }
@@ -192,7 +192,7 @@ impl BatchBuilder {
             self.last = Some(account.id.clone());
             if export.states.contains(&account.state()) {
                 if let Some(secrets) = secrets {
-                    let secrets = secrets.of(view, &account.id)?;
+                    let secrets = secrets.read_secrets(view, &account.id)?;
                     self.bytes += secrets.encoded_len();
                     self.batch.secrets.push(secrets);
                 }

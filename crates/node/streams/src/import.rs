@@ -121,7 +121,7 @@ pub async fn start(
             async move {
                 let has_begun = AtomicBool::new(false);
                 let import = Box::pin(Import::new(calls.clone(), call, &outbox, &has_begun).run(asked));
-                let ended = outbox.fill_and_drain(&calls.shard, import).await;
+                let ended = outbox.produce_and_wait_until_read(&calls.shard, import).await;
                 // The import is audited when it ends, because it can be refused midway: items with
                 // credentials need an additional role.
                 let error = ended.as_ref().err().map(Failure::reason);
@@ -147,7 +147,7 @@ type Checkpoint = BoxFuture<'static, Result<ImportState, Failure>>;
 
 /// The items that can start next: their number and size, and whether they are sent as one job.
 #[derive(Debug, Clone, Copy, Default)]
-struct NextItems {
+struct StartableItems {
     items: usize,
     bytes: usize,
     is_together: bool,
@@ -249,7 +249,7 @@ impl<'o> Import<'o> {
             let working = !self.steps.is_empty();
             // Wait for memory only if this stream has no items in progress. Otherwise wait for
             // those items, which free memory when they finish.
-            let starved = self.next_items().filter(|_| !working);
+            let starved = self.startable_items().filter(|_| !working);
             let room = !ended && self.paused_until.is_none() && self.can_accept_more_items();
             // Stores the position even if nothing else happens for a while.
             let unstored = self.checkpoint.is_none() && self.position > self.state.resume_after_index;
@@ -348,11 +348,11 @@ impl<'o> Import<'o> {
     }
 
     /// The items that can start next, as soon as there is memory for them.
-    fn next_items(&self) -> Option<NextItems> {
+    fn startable_items(&self) -> Option<StartableItems> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
         if !self.sends_items_in_jobs() {
-            return (self.free_window_slots() > 0).then(|| NextItems {
+            return (self.free_window_slots() > 0).then(|| StartableItems {
                 items: 1,
                 bytes: first.encoded_len(),
                 is_together: false,
@@ -365,14 +365,14 @@ impl<'o> Import<'o> {
         }
         let birth = request_id_timestamp(&self.state, first.index);
         let items_max = IMPORT_JOB_ITEMS_MAX.min(self.free_window_slots());
-        let mut next = NextItems::default();
+        let mut next = StartableItems::default();
         for item in self.waiting.iter().take(items_max).take_while(is_reserved) {
             let bytes = next.bytes + item.encoded_len();
             let fits = next.items == 0 || bytes <= JOB_BYTES_MAX;
             if !fits || request_id_timestamp(&self.state, item.index) != birth {
                 return Some(next);
             }
-            next = NextItems {
+            next = StartableItems {
                 items: next.items + 1,
                 bytes,
                 is_together: true,
@@ -383,7 +383,7 @@ impl<'o> Import<'o> {
 
     /// Starts items while there is memory for them.
     fn start_items_within_memory(&mut self) {
-        while let Some(next) = self.next_items()
+        while let Some(next) = self.startable_items()
             && let Some(permit) = self.calls.node.admission.try_reserve_for_import(next.bytes)
         {
             self.start_items(next, permit);
@@ -391,7 +391,7 @@ impl<'o> Import<'o> {
     }
 
     /// Starts the next items.
-    fn start_items(&mut self, next: NextItems, permit: Permit) {
+    fn start_items(&mut self, next: StartableItems, permit: Permit) {
         let items: Vec<_> = self.waiting.drain(..next.items).collect();
         self.waiting_bytes -= next.bytes;
         self.in_progress += next.items;

@@ -103,7 +103,7 @@ impl<T: Send + 'static> Outbox<T> {
     /// # Errors
     /// The errors of `work`. Also if the caller does not read the last answers, or the node stops
     /// before `work` is done.
-    pub(crate) async fn fill_and_drain(
+    pub(crate) async fn produce_and_wait_until_read(
         &self,
         shard: &Shard,
         work: impl Future<Output = Result<(), Failure>>,

@@ -124,7 +124,7 @@ pub async fn start(
             Ok(())
         };
         let send = access::run_while_authorized(shard, methods::EXPORT_PERSONAL_DATA.callers, &call, send);
-        let ended = outbox.fill_and_drain(shard, send).await;
+        let ended = outbox.produce_and_wait_until_read(shard, send).await;
         outbox.end(ended);
         drop(permit);
     };

@@ -38,7 +38,7 @@ impl LagTracker {
 
     /// Records that this many changes were applied while the stream waited for its consumer. That
     /// lag is not due to a lack of CPU time, so it does not raise the priority.
-    pub(crate) fn discount_consumer_lag(&mut self, changes: u64) {
+    pub(crate) fn ignore_lag_caused_by_consumer(&mut self, changes: u64) {
         self.closest = self.closest.saturating_add(changes);
     }
 }
@@ -62,9 +62,9 @@ mod tests {
     #[test]
     fn a_slow_consumer_does_not_raise_the_priority() {
         let mut pace = LagTracker::new();
-        pace.discount_consumer_lag(5);
+        pace.ignore_lag_caused_by_consumer(5);
         assert_eq!(pace.priority(0), Priority::Low);
-        pace.discount_consumer_lag(100_000);
+        pace.ignore_lag_caused_by_consumer(100_000);
         assert_eq!(pace.priority(100_000), Priority::Lowest);
         assert_eq!(pace.priority(100_001 + LAG_GROWTH_MAX), Priority::Normal);
     }

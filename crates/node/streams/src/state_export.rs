@@ -86,7 +86,7 @@ pub async fn start(
             let export = send_chunks(&streams, header, Box::new(export), &outbox);
             let export =
                 access::run_while_authorized(&streams.shard, methods::EXPORT_STATE.callers, &call, export);
-            let ended = Box::pin(outbox.fill_and_drain(&streams.shard, export)).await;
+            let ended = Box::pin(outbox.produce_and_wait_until_read(&streams.shard, export)).await;
             outbox.end(ended);
             drop(permit);
         }
@@ -96,7 +96,7 @@ pub async fn start(
 }
 
 /// The name under which the engine keeps a view for a resumable export.
-fn view_name(name: Uuid) -> String {
+fn kept_view_name(name: Uuid) -> String {
     format!("export-{name}")
 }
 
@@ -109,7 +109,7 @@ async fn resumable_export(
 ) -> Result<Option<(StateExport, Uuid)>, Failure> {
     let views = shard.engine.kept_views();
     if let Some((name, last_row)) = &request.continued
-        && let Ok(Some(view)) = views.open(&view_name(*name)).await
+        && let Ok(Some(view)) = views.open(&kept_view_name(*name)).await
     {
         let invalid =
             || Rejection::Invalid(vec![FieldViolation::new("after_row", "is not a row of a state")]);
@@ -122,7 +122,7 @@ async fn resumable_export(
         return Ok(None);
     }
     let name = Uuid::now_v7();
-    match views.keep(&view_name(name)).await {
+    match views.keep(&kept_view_name(name)).await {
         Ok(view) => Ok(Some((start_export(shard, view.into())?, name))),
         Err(error) => {
             tracing::warn!(%error, "this backup cannot be continued if it is interrupted");
@@ -153,7 +153,7 @@ fn read_error(shard: &Shard, error: &EngineError) -> Failure {
 
 /// Releases the snapshot that the engine kept so that a caller could resume its export.
 pub async fn release_kept_snapshot(shard: &Shard, name: Uuid) -> Result<(), Failure> {
-    let released = shard.engine.kept_views().release(&view_name(name)).await;
+    let released = shard.engine.kept_views().release(&kept_view_name(name)).await;
     released.map_err(|error| read_error(shard, &error))
 }
 

@@ -102,11 +102,11 @@ pub async fn start(
                 Box::pin(send_purges(&streams, &subscription, position, &call, &outbox)).await
             };
             let allowed = || {
-                access::check_identity(&streams.shard, &call)?;
+                access::check_caller_certificate_and_token(&streams.shard, &call)?;
                 subscription.realm(&streams.shard, &call).map(drop)
             };
-            let feeding = access::run_until_refused(allowed, feeding);
-            let ended = outbox.fill_and_drain(&streams.shard, feeding).await;
+            let feeding = access::run_while_check_passes(allowed, feeding);
+            let ended = outbox.produce_and_wait_until_read(&streams.shard, feeding).await;
             outbox.end(ended);
             drop(permit);
         }
@@ -149,7 +149,7 @@ async fn send_changes(
                 .iter()
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             outbox.send(feed.take_message(&streams.shard)).await?;
-            pace.discount_consumer_lag(streams.shard.group.changes_after(applied));
+            pace.ignore_lag_caused_by_consumer(streams.shard.group.changes_after(applied));
             due = Instant::now() + HEARTBEAT_INTERVAL;
         }
         if let Some(watcher) = &watcher

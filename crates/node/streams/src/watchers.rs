@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 
 /// The most consumer names that are used as metric labels. A limit is needed because callers choose
 /// the names, and a time series stays until the process ends.
-const METRIC_NAMES_MAX: usize = 100;
-/// The metric label for all consumers beyond [`METRIC_NAMES_MAX`].
+const CONSUMER_LABELS_MAX: usize = 100;
+/// The metric label for all consumers beyond [`CONSUMER_LABELS_MAX`].
 const OTHERS_LABEL: &str = "others";
 
 /// All streams with a named consumer.
@@ -81,7 +81,7 @@ impl Watchers {
         let lags = self.lags(log_clock);
         let mut state = self.0.lock();
         for name in lags.keys() {
-            if state.series.len() < METRIC_NAMES_MAX {
+            if state.series.len() < CONSUMER_LABELS_MAX {
                 state.series.insert(name.clone());
             }
         }
@@ -89,7 +89,7 @@ impl Watchers {
         for name in &state.series {
             shown.insert(name, Default::default());
         }
-        if state.series.len() == METRIC_NAMES_MAX {
+        if state.series.len() == CONSUMER_LABELS_MAX {
             shown.insert(OTHERS_LABEL, Default::default());
         }
         for StreamState { consumer, .. } in state.streams.values() {
@@ -149,7 +149,7 @@ mod tests {
     fn further_consumers_that_have_left_are_not_counted() {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         let watchers = Watchers::default();
-        let streams: Vec<_> = (0..=METRIC_NAMES_MAX)
+        let streams: Vec<_> = (0..=CONSUMER_LABELS_MAX)
             .map(|at| watchers.add_stream(&format!("consumer-{at}"), Millis(1)))
             .collect();
         let others = |count| format!("\nholdfast_watch_streams{{consumer=\"others\"}} {count}\n");

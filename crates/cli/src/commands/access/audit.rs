@@ -95,10 +95,10 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
     let mut stores_records = true;
     while left > 0 {
         request.page_size = i32::try_from(left).unwrap_or(i32::MAX);
-        let page = client.list_audit_records(request.clone(), &global.call()).await?;
+        let page = client.list_audit_records(request.clone(), &global.call_options()).await?;
         for record in &page.records {
             match global.output {
-                Format::Json => output::line(&record_json(record).to_string())?,
+                Format::Json => output::print_line(&record_json(record).to_string())?,
                 Format::Human => rows.push(record_row(record)),
             }
             left -= 1;
@@ -121,7 +121,7 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
             "REASON",
             "CERTIFICATE",
         ];
-        output::line(&output::table(&head, rows))?;
+        output::print_line(&output::format_table(&head, rows))?;
     }
     if !stores_records {
         note!(

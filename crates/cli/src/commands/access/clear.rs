@@ -22,17 +22,17 @@ pub(crate) struct Clear {
 pub(super) async fn run(clear: &Clear, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     let found = client
-        .get_access(v1::GetAccessRequest::default(), &global.call())
+        .get_access(v1::GetAccessRequest::default(), &global.call_options())
         .await?;
     let request = v1::UpdateAccessRequest {
         rules: Vec::new(),
         remove_all: true,
         etag: found.access.unwrap_or_default().etag,
-        context: clear.why.context(),
+        context: clear.why.request_context(),
         validate_only: clear.validate_only,
         realm_rules: Vec::new(),
     };
-    let response = client.update_access(request, &global.call()).await?;
+    let response = client.update_access(request, &global.call_options()).await?;
     show::print_rules(
         global,
         response.access,
@@ -41,6 +41,6 @@ pub(super) async fn run(clear: &Clear, global: &Global) -> Result<(), Failure> {
     )
     .map_err(|failure| match clear.validate_only {
         true => failure,
-        false => failure.after_success("all rules were removed"),
+        false => failure.after_successful_change("all rules were removed"),
     })
 }

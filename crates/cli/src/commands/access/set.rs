@@ -67,7 +67,7 @@ pub(crate) fn parse_role(name: &str) -> Result<v1::Role, String> {
 
 /// Refuses a cluster's first access rules unless they include the default rule `*`. Without it, all
 /// other callers would be refused at once, and every application would stop.
-fn require_initial_default_rule(current: &[v1::AccessRule], new: &[v1::AccessRule]) -> Result<(), Failure> {
+fn require_default_in_first_rules(current: &[v1::AccessRule], new: &[v1::AccessRule]) -> Result<(), Failure> {
     if !current.is_empty() || new.iter().any(|rule| rule.caller == DEFAULT_CALLER) {
         return Ok(());
     }
@@ -80,10 +80,10 @@ fn require_initial_default_rule(current: &[v1::AccessRule], new: &[v1::AccessRul
 pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     let found = client
-        .get_access(v1::GetAccessRequest::default(), &global.call())
+        .get_access(v1::GetAccessRequest::default(), &global.call_options())
         .await?;
     let current = found.access.unwrap_or_default();
-    require_initial_default_rule(&current.rules, &set.rules)?;
+    require_default_in_first_rules(&current.rules, &set.rules)?;
     for v1::AccessRule { caller, roles } in &set.rules {
         // Do not suggest a pattern for an operator. Patterns cannot grant that role, so a `*` in an
         // operator's name must be a literal character.
@@ -110,11 +110,11 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
         rules,
         remove_all: false,
         etag: set.etag.clone().unwrap_or(current.etag),
-        context: set.why.context(),
+        context: set.why.request_context(),
         validate_only: set.validate_only,
         realm_rules,
     };
-    let response = client.update_access(request, &global.call()).await?;
+    let response = client.update_access(request, &global.call_options()).await?;
     let access = response.access.unwrap_or_default();
     let are_first = current.rules.is_empty() && access.rules.iter().all(|rule| rule.caller != DEFAULT_CALLER);
     if are_first && !set.validate_only {
@@ -131,7 +131,7 @@ pub(super) async fn run(set: &Set, global: &Global) -> Result<(), Failure> {
     );
     shown.map_err(|failure| match set.validate_only {
         true => failure,
-        false => failure.after_success("the rules were changed"),
+        false => failure.after_successful_change("the rules were changed"),
     })
 }
 
@@ -162,10 +162,10 @@ mod tests {
             texts.iter().map(|text| parse_rule(text).unwrap()).collect()
         };
         let mine = rules(&["ops.internal=operator"]);
-        assert!(require_initial_default_rule(&[], &mine).is_err());
-        assert!(require_initial_default_rule(&mine, &mine).is_ok());
+        assert!(require_default_in_first_rules(&[], &mine).is_err());
+        assert!(require_default_in_first_rules(&mine, &mine).is_ok());
         for others in ["*=login", "*="] {
-            assert!(require_initial_default_rule(&[], &rules(&["ops.internal=operator", others])).is_ok());
+            assert!(require_default_in_first_rules(&[], &rules(&["ops.internal=operator", others])).is_ok());
         }
     }
 }

@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
-use crate::terminal::args::{Global, token_text};
+use crate::terminal::args::{Global, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -48,10 +48,10 @@ pub(super) fn print_rules(
         "realm_rules": realm_rules_json(&access.realm_rules),
         "revoked_certificates": revoked.iter().map(revocation).collect::<Vec<_>>(),
         "stopped_callers": stopped.iter().map(stop).collect::<Vec<_>>(),
-        "consistency_token": token_text(token),
+        "consistency_token": consistency_token_text(token),
         "validate_only": validate_only,
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let mut text = if access.rules.is_empty() {
             "there are no rules: every caller may do everything".to_owned()
         } else {
@@ -59,7 +59,7 @@ pub(super) fn print_rules(
                 .rules
                 .iter()
                 .map(|rule| vec![rule.caller.clone(), role_names(rule.roles()).join(", ")]);
-            output::table(&["CALLER", "ROLES"], rows.collect())
+            output::format_table(&["CALLER", "ROLES"], rows.collect())
         };
         if !access.realm_rules.is_empty() {
             let row = |rule: &v1::RealmRule| {
@@ -70,7 +70,7 @@ pub(super) fn print_rules(
                 ]
             };
             text.push_str("\n\n");
-            text.push_str(&output::table(
+            text.push_str(&output::format_table(
                 &["CALLER", "ONLY IN", "ROLES"],
                 access.realm_rules.iter().map(row).collect(),
             ));
@@ -81,7 +81,7 @@ pub(super) fn print_rules(
                 .iter()
                 .map(|one| vec![one.serial_number.clone(), since(one)]);
             text.push_str("\n\n");
-            text.push_str(&output::table(&["REVOKED CERTIFICATE", "SINCE"], rows.collect()));
+            text.push_str(&output::format_table(&["REVOKED CERTIFICATE", "SINCE"], rows.collect()));
         }
         for one in stopped {
             let since = one.stop_time.map(time_text).unwrap_or_default();

@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::terminal::args::{AuditArgs, Global, not_empty, token_text};
+use crate::terminal::args::{AuditArgs, Global, not_empty, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -30,16 +30,16 @@ pub(super) async fn run(stop: &Stop, global: &Global) -> Result<(), Failure> {
     let request = v1::StopCallerRequest {
         caller: name.clone(),
         undo: stop.undo,
-        context: stop.why.context(),
+        context: stop.why.request_context(),
     };
-    let response = client.stop_caller(request, &global.call()).await?;
+    let response = client.stop_caller(request, &global.call_options()).await?;
     // A mistyped caller name would look like a success, so print hints that reveal a typo.
     if stop.undo {
         for other in response.access.unwrap_or_default().stopped_callers {
             note!("{:?} is still stopped", other.caller);
         }
     } else {
-        let overview = client.get_overview(&global.call()).await;
+        let overview = client.get_overview(&global.call_options()).await;
         let loads = overview.map(|overview| overview.nodes.into_iter().filter_map(|node| node.load));
         match loads.map(|loads| loads.flat_map(|load| load.callers).any(|one| one.caller == *name)) {
             Ok(true) => {}
@@ -49,10 +49,10 @@ pub(super) async fn run(stop: &Stop, global: &Global) -> Result<(), Failure> {
             Err(error) => note!("warning: cannot check that {name:?} has written lately: {error}"),
         }
     }
-    let document = json!({ "caller": name, "stopped": !stop.undo, "consistency_token": token_text(&response.consistency_token) });
+    let document = json!({ "caller": name, "stopped": !stop.undo, "consistency_token": consistency_token_text(&response.consistency_token) });
     let done = match stop.undo {
         false => format!("the writes of {name:?} are stopped"),
         true => format!("the writes of {name:?} are not stopped"),
     };
-    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after_success(&done))
+    output::print_result(global.output, &document, || done.clone()).map_err(|failure| failure.after_successful_change(&done))
 }

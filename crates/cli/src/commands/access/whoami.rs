@@ -22,7 +22,7 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
     let request = v1::GetCallerRequest {
         consistency: whoami.freshness.consistency()?,
     };
-    let caller = global.client()?.get_caller(request, &global.call()).await?;
+    let caller = global.client()?.get_caller(request, &global.call_options()).await?;
     let roles = role_names(caller.roles());
     let document = json!({
         "name": caller.name,
@@ -33,7 +33,7 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
         "certificate_serial_number": caller.certificate_serial_number,
         "certificate_expire_time": caller.certificate_expire_time.map(time_text),
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let limited =
             |rule: &v1::RealmRule| format!("{} in {}", role_names(rule.roles()).join(" and "), rule.realm);
         let roles: Vec<String> = roles
@@ -60,6 +60,6 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
             fields.push(("serial number", caller.certificate_serial_number.clone()));
             fields.push(("valid until", time_text(expires)));
         }
-        output::fields(&fields)
+        output::format_fields(&fields)
     })
 }

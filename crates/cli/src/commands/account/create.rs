@@ -102,10 +102,10 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         account_id,
         account: Some(account),
         request_id: create.change.request_id(),
-        context: create.change.why.context(),
+        context: create.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.create_account(request, &global.call()).await?;
+    let response = global.client()?.create_account(request, &global.call_options()).await?;
     show::print_changed_account(global, "created", response.account, &response.consistency_token)
 }
 

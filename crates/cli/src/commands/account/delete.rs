@@ -28,9 +28,9 @@ pub(crate) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
         name: global.account_name(&delete.account),
         etag: delete.etag.clone().unwrap_or_default(),
         request_id: delete.change.request_id(),
-        context: delete.change.why.context(),
+        context: delete.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.delete_account(request, &global.call()).await?;
+    let response = global.client()?.delete_account(request, &global.call_options()).await?;
     show::print_changed_account(global, "deleted", response.account, &response.consistency_token)
 }

@@ -29,11 +29,11 @@ pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Fa
     let request = v1::EndSessionsRequest {
         name: name.clone(),
         request_id: command.change.request_id(),
-        context: command.change.why.context(),
+        context: command.change.why.request_context(),
         kept_session: None,
     };
-    let response = global.client()?.end_sessions(request, &global.call()).await?;
+    let response = global.client()?.end_sessions(request, &global.call_options()).await?;
     let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
     let document = json!({ "name": name, "revision": response.revision, "collections": collections });
-    output::result(global.output, &document, || text)
+    output::print_result(global.output, &document, || text)
 }

@@ -95,12 +95,12 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
     let request = v1::ExportPersonalDataRequest {
         name: global.account_name(&export.account),
         consistency: export.freshness.consistency()?,
-        context: export.why.context(),
+        context: export.why.request_context(),
         include_session_values: export.session_values,
     };
     let stream = global
         .client()?
-        .export_personal_data(request, &global.call())
+        .export_personal_data(request, &global.call_options())
         .await?;
     let counts = match target {
         Target::Stdout => return export.write_document(stream, io::stdout()).await.map(drop),
@@ -117,7 +117,7 @@ pub(crate) async fn run(export: &Export, global: &Global) -> Result<(), Failure>
     };
     let ([accounts, changes, items], file) = (counts, export.file.display().to_string());
     let document = json!({ "file": file, "accounts": accounts, "changes": changes, "items": items });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!("wrote {file} (accounts: {accounts}, changes: {changes}, items: {items})")
     })
 }

@@ -43,14 +43,14 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
             consistency: history.freshness.consistency()?,
             of_items: history.items,
         };
-        let page = client.list_account_changes(request, &global.call()).await?;
+        let page = client.list_account_changes(request, &global.call_options()).await?;
         for change in page.changes {
             let change = ChangeJson::from(change);
             match global.output {
                 Format::Json => {
                     let line = serde_json::to_string(&change)
                         .map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
-                    output::line(&line)?;
+                    output::print_line(&line)?;
                 }
                 Format::Human => rows.push(change_row(&change)),
             }
@@ -67,7 +67,7 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
         let head = [
             "TIME", "CHANGE", "REVISION", "FIELDS", "ACTOR", "REASON", "CALLER",
         ];
-        output::line(&output::table(&head, rows))?;
+        output::print_line(&output::format_table(&head, rows))?;
     }
     if more {
         note!("there are earlier changes; --limit 0 shows all");

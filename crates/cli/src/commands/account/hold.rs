@@ -55,10 +55,10 @@ pub(crate) async fn place_hold(hold: &Hold, global: &Global) -> Result<(), Failu
         name: global.account_name(&hold.account),
         case_reference: hold.case_reference.clone(),
         request_id: hold.change.request_id(),
-        context: hold.change.why.context(),
+        context: hold.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.place_legal_hold(request, &global.call()).await?;
+    let response = global.client()?.place_legal_hold(request, &global.call_options()).await?;
     show::print_changed_account(global, "held", response.account, &response.consistency_token)
 }
 
@@ -67,10 +67,10 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
     let request = v1::GetHeldAccountRequest {
         name: global.account_name(&held.account),
         case_reference: held.case_reference.clone(),
-        context: held.why.context(),
+        context: held.why.request_context(),
         consistency: None,
     };
-    let response = global.client()?.get_held_account(request, &global.call()).await?;
+    let response = global.client()?.get_held_account(request, &global.call_options()).await?;
     if let Some(account) = &response.account
         && changed_since_hold(account, &held.case_reference)
     {
@@ -96,9 +96,9 @@ pub(crate) async fn lift_hold(lift: &LiftHold, global: &Global) -> Result<(), Fa
         name: global.account_name(&lift.account),
         case_reference: lift.case_reference.clone(),
         request_id: lift.change.request_id(),
-        context: lift.change.why.context(),
+        context: lift.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.lift_legal_hold(request, &global.call()).await?;
+    let response = global.client()?.lift_legal_hold(request, &global.call_options()).await?;
     show::print_changed_account(global, "changed", response.account, &response.consistency_token)
 }

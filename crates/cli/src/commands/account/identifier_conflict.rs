@@ -25,7 +25,7 @@ pub(super) async fn explain_conflict(
         identifier: Some(taken),
         ..v1::LookupAccountRequest::default()
     };
-    let found = client.lookup_account(lookup, &global.call()).await;
+    let found = client.lookup_account(lookup, &global.call_options()).await;
     let owner = found.ok().and_then(|found| found.account);
     Failure::from(error).hint(match owner {
         Some(owner) if owner.name == request.name => format!("the account already has {text}"),

@@ -60,7 +60,7 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
             name: global.account_name(&identifiers.account),
             ..v1::GetAccountRequest::default()
         };
-        let found = client.get_account(request, &global.call()).await?;
+        let found = client.get_account(request, &global.call_options()).await?;
         seen.at_least_token = found.consistency_token;
         found.account.unwrap_or_default().identifiers
     };
@@ -69,8 +69,8 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
     } else {
         RealmConfig::default()
     };
-    let mut changes = build_changes(identifiers, &known, &rules)?;
-    changes.extend(identifier_moves(identifiers, global)?);
+    let mut changes = build_identifier_changes(identifiers, &known, &rules)?;
+    changes.extend(changes_for_moved_identifiers(identifiers, global)?);
     if changes.is_empty() {
         return Err(Failure::usage(
             "nothing to change; see `holdfast account identifiers --help`",
@@ -84,10 +84,10 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
             .collect(),
         etag: identifiers.etag.clone().unwrap_or_default(),
         request_id: identifiers.change.request_id(),
-        context: identifiers.change.why.context(),
+        context: identifiers.change.why.request_context(),
         read_mask: None,
     };
-    match client.change_identifiers(request.clone(), &global.call()).await {
+    match client.change_identifiers(request.clone(), &global.call_options()).await {
         Ok(response) => {
             show::print_changed_account(global, "changed", response.account, &response.consistency_token)
         }
@@ -113,7 +113,7 @@ fn needs_spelling_rules(identifiers: &Identifiers, known: &[v1::Identifier]) -> 
 
 /// The changes to request: one for each identifier, even if several options refer to it. `known`
 /// are the current identifiers of the account.
-fn build_changes(
+fn build_identifier_changes(
     identifiers: &Identifiers,
     known: &[v1::Identifier],
     rules: &RealmConfig,
@@ -135,10 +135,10 @@ fn build_changes(
         verify_time: None,
     };
     for typed in &identifiers.primary {
-        find_identifier_to_mark(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
+        find_identifier_to_verify_or_make_primary(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
     }
     for typed in &identifiers.verify {
-        find_identifier_to_mark(typed, known, rules, &mut added, &mut replaced).verification =
+        find_identifier_to_verify_or_make_primary(typed, known, rules, &mut added, &mut replaced).verification =
             Some(verification.clone());
     }
     let removed = identifiers.remove.iter().cloned().map(OneChange::Remove);
@@ -157,7 +157,7 @@ fn build_changes(
 }
 
 /// The changes for `--move`, each of which takes an identifier from another account.
-fn identifier_moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, Failure> {
+fn changes_for_moved_identifiers(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, Failure> {
     let (pairs, _) = identifiers.moved.as_chunks();
     let moved = pairs.iter().map(|[identifier, account]| {
         let identifier = parse_reference(identifier).map_err(Failure::usage)?;
@@ -172,7 +172,7 @@ fn identifier_moves(identifiers: &Identifiers, global: &Global) -> Result<Vec<On
 /// Finds the identifier to mark as primary or verified. The identifiers that this command adds or
 /// substitutes are searched first. An existing identifier is marked by replacing it with its own
 /// stored value, which keeps its spelling and its meaning.
-fn find_identifier_to_mark<'c>(
+fn find_identifier_to_verify_or_make_primary<'c>(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],
     rules: &RealmConfig,
@@ -185,7 +185,7 @@ fn find_identifier_to_mark<'c>(
     let at = match find_identifier(typed, replaced.iter().map(|(_, new)| new), rules) {
         Some(at) => at,
         None => {
-            replaced.push(replace_with_itself(typed, known, rules));
+            replaced.push(unchanged_replacement(typed, known, rules));
             replaced.len() - 1
         }
     };
@@ -194,7 +194,7 @@ fn find_identifier_to_mark<'c>(
 
 /// A change that replaces an identifier by itself, so that it can be marked as primary or verified.
 /// If the account is not known to have the identifier, it is sent as typed, and the server decides.
-fn replace_with_itself(
+fn unchanged_replacement(
     typed: &v1::IdentifierReference,
     known: &[v1::Identifier],
     rules: &RealmConfig,
@@ -282,7 +282,7 @@ mod tests {
                 ("phone=044/668 18 00", 1),
                 ("username=ΝΙΚΟΣ", 2),
             ] {
-                let (old, new) = replace_with_itself(&parse_ref(spelling), &known, &rules);
+                let (old, new) = unchanged_replacement(&parse_ref(spelling), &known, &rules);
                 assert_eq!(new, known[at], "{spelling}");
                 assert_eq!(
                     old,
@@ -292,13 +292,13 @@ mod tests {
             }
         }
         // The realm's default phone region may have changed since the number was added.
-        let (old, new) = replace_with_itself(
+        let (old, new) = unchanged_replacement(
             &parse_ref("phone=044 668 18 00"),
             &known,
             &realm_config(true, "DE"),
         );
         assert_eq!((old.value.as_str(), new), ("+41446681800", known[1].clone()));
-        let (old, new) = replace_with_itself(&parse_ref("username=ada"), &known, &realm_config(true, ""));
+        let (old, new) = unchanged_replacement(&parse_ref("username=ada"), &known, &realm_config(true, ""));
         assert_eq!(
             (old, new),
             (
@@ -319,16 +319,16 @@ mod tests {
             ("email=ann@example.com", 1),
             ("email=ann@EXAMPLE.com", 1),
         ] {
-            let (_, new) = replace_with_itself(&parse_ref(spelling), &known, &realm_config(false, ""));
+            let (_, new) = unchanged_replacement(&parse_ref(spelling), &known, &realm_config(false, ""));
             assert_eq!(new, known[at], "{spelling}");
         }
-        let (_, new) = replace_with_itself(
+        let (_, new) = unchanged_replacement(
             &parse_ref("email=ann@example.com"),
             &known,
             &realm_config(true, ""),
         );
         assert_eq!(new, known[1], "the exact spelling needs no rules");
-        let (_, new) = replace_with_itself(
+        let (_, new) = unchanged_replacement(
             &parse_ref("email=ANN@example.com"),
             &known,
             &realm_config(false, ""),
@@ -338,7 +338,7 @@ mod tests {
         // Another address is added, and the existing one is verified.
         let command = identifiers_command(&["email=Ann@example.com"], &["email=ann@example.com"]);
         assert!(needs_spelling_rules(&command, &known[1..]));
-        let changes = build_changes(&command, &known[1..], &realm_config(false, "")).unwrap();
+        let changes = build_identifier_changes(&command, &known[1..], &realm_config(false, "")).unwrap();
         let [OneChange::Add(added), OneChange::Replace(_)] = &changes[..] else {
             panic!("{changes:?}");
         };
@@ -353,7 +353,7 @@ mod tests {
         ] {
             let command = identifiers_command(&[add], &[verify]);
             assert!(needs_spelling_rules(&command, &[]));
-            let changes = build_changes(&command, &[], &realm_config(true, "CH")).unwrap();
+            let changes = build_identifier_changes(&command, &[], &realm_config(true, "CH")).unwrap();
             let [OneChange::Add(added)] = &changes[..] else {
                 panic!("{changes:?}");
             };
@@ -402,7 +402,7 @@ mod tests {
                 ],
             )
         };
-        let changes = build_changes(&identifiers, &known, &realm_config(true, "")).unwrap();
+        let changes = build_identifier_changes(&identifiers, &known, &realm_config(true, "")).unwrap();
         let marks = |new: &v1::Identifier| (new.value.clone(), new.primary, new.verification.is_some());
         let summary: Vec<_> = changes
             .iter()

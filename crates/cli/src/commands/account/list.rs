@@ -48,7 +48,7 @@ pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
                 consistency: list.freshness.consistency()?,
                 read_mask: read_mask.clone(),
             };
-            let page = client.list_accounts(request, &global.call()).await?;
+            let page = client.list_accounts(request, &global.call_options()).await?;
             Ok((page.accounts, page.next_page_token))
         },
     )
@@ -104,7 +104,7 @@ impl AccountPrinter {
             Format::Json => {
                 let line = serde_json::to_string(&account)
                     .map_err(|error| Failure::new(Exit::Internal, error.to_string()))?;
-                output::line(&line)
+                output::print_line(&line)
             }
             Format::Human => {
                 self.rows.push(account_row(&account));
@@ -136,7 +136,7 @@ impl AccountPrinter {
         if self.rows.is_empty() {
             return Ok(());
         }
-        output::line(&output::table(
+        output::print_line(&output::format_table(
             &["ACCOUNT", "STATE", "ETAG", "NAME", "IDENTIFIERS"],
             std::mem::take(&mut self.rows),
         ))

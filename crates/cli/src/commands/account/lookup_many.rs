@@ -32,7 +32,7 @@ pub(super) async fn run(
             consistency: freshness.consistency()?,
             read_mask: read_mask.clone(),
         };
-        let response = client.batch_lookup_accounts(request, &global.call()).await?;
+        let response = client.batch_lookup_accounts(request, &global.call_options()).await?;
         let results = response.results;
         if results.len() != batch.len() {
             let why = "the response does not have a result for each identifier";
@@ -45,14 +45,14 @@ pub(super) async fn run(
         for (identifier, result) in batch.iter().zip(results).take(fitting.max(1)) {
             missing += usize::from(result.account.is_none());
             match global.output {
-                Format::Json => output::line(&result_json(identifier, result).to_string())?,
+                Format::Json => output::print_line(&result_json(identifier, result).to_string())?,
                 Format::Human => rows.push(result_row(identifier, result)),
             }
         }
     }
     if global.output == Format::Human {
         let head = ["IDENTIFIER", "ACCOUNT", "STATE", "NAME"];
-        output::line(&output::table(&head, rows))?;
+        output::print_line(&output::format_table(&head, rows))?;
     }
     if missing > 0 {
         let why = format!(

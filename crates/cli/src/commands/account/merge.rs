@@ -40,10 +40,10 @@ pub(crate) async fn merge(merge: &Merge, global: &Global) -> Result<(), Failure>
         name: global.account_name(&merge.survivor),
         merged_account: global.account_name(&merge.other),
         request_id: merge.change.request_id(),
-        context: merge.change.why.context(),
+        context: merge.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.merge_accounts(request, &global.call()).await?;
+    let response = global.client()?.merge_accounts(request, &global.call_options()).await?;
     let change = format!("merged with {}", merge.other);
     show::print_changed_account(global, &change, response.account, &response.consistency_token)
 }
@@ -53,9 +53,9 @@ pub(crate) async fn undo_merge(unmerge: &Unmerge, global: &Global) -> Result<(),
     let request = v1::UndoMergeRequest {
         name: global.account_name(&unmerge.other),
         request_id: unmerge.change.request_id(),
-        context: unmerge.change.why.context(),
+        context: unmerge.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.undo_merge(request, &global.call()).await?;
+    let response = global.client()?.undo_merge(request, &global.call_options()).await?;
     show::print_changed_account(global, "separated", response.account, &response.consistency_token)
 }

@@ -49,7 +49,7 @@ pub(crate) async fn run(past: &Past, global: &Global) -> Result<(), Failure> {
     if past.at.is_some() {
         let account = AccountJson::from(found.account?);
         let document = json!({ "account": account, "backup_files_read": found.files_read });
-        return output::result(global.output, &document, || show::account_text(&account));
+        return output::print_result(global.output, &document, || show::account_text(&account));
     }
     if found.steps.is_empty() {
         let restored = match found.is_restored && past.since.is_none() {
@@ -74,7 +74,7 @@ fn print_past_change(step: PastChange, global: &Global) -> Result<(), Failure> {
     lines.extend(
         is_hidden.then(|| "the values are hidden, because some may be those of an erased person".into()),
     );
-    output::result(
+    output::print_result(
         global.output,
         &json!({ "events": events, "changes": changes, "hidden": is_hidden }),
         || {

@@ -33,9 +33,9 @@ pub(crate) async fn run(purge: &Purge, global: &Global) -> Result<(), Failure> {
         name: global.account_name(&purge.account),
         etag: purge.etag.clone().unwrap_or_default(),
         request_id: purge.change.request_id(),
-        context: purge.change.why.context(),
+        context: purge.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.purge_account(request, &global.call()).await?;
+    let response = global.client()?.purge_account(request, &global.call_options()).await?;
     show::print_changed_account(global, "purged", response.account, &response.consistency_token)
 }

@@ -10,7 +10,7 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 
 use super::show;
-use crate::commands::reach::RESTRICTION_LIMITS_NOTE;
+use crate::commands::reach::NOT_BLOCKED_BY_RESTRICTION_NOTE;
 use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;
@@ -65,11 +65,11 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         end: lasts.or(restrict.until.map(End::ExpireTime)),
         case_reference: restrict.case_reference.clone().unwrap_or_default(),
         request_id: restrict.change.request_id(),
-        context: restrict.change.why.context(),
+        context: restrict.change.why.request_context(),
         read_mask: None,
         etag: restrict.etag.clone().unwrap_or_default(),
     };
-    let response = global.client()?.add_restriction(request, &global.call()).await?;
+    let response = global.client()?.add_restriction(request, &global.call_options()).await?;
     show::print_changed_account(
         global,
         "restricted",
@@ -77,7 +77,7 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         &response.consistency_token,
     )?;
     if global.output != Format::Json {
-        note!("{RESTRICTION_LIMITS_NOTE}");
+        note!("{NOT_BLOCKED_BY_RESTRICTION_NOTE}");
     }
     Ok(())
 }
@@ -88,13 +88,13 @@ pub(crate) async fn remove_restriction(unrestrict: &Unrestrict, global: &Global)
         name: global.account_name(&unrestrict.account),
         code: unrestrict.code.clone(),
         request_id: unrestrict.change.request_id(),
-        context: unrestrict.change.why.context(),
+        context: unrestrict.change.why.request_context(),
         read_mask: None,
         etag: String::new(),
     };
     let response = global
         .client()?
-        .remove_restriction(request, &global.call())
+        .remove_restriction(request, &global.call_options())
         .await?;
     show::print_changed_account(global, "changed", response.account, &response.consistency_token)
 }

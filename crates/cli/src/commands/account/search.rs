@@ -81,7 +81,7 @@ pub(crate) async fn run(search: &Search, global: &Global) -> Result<(), Failure>
                 consistency: search.freshness.consistency()?,
                 read_mask: read_mask.clone(),
             };
-            let page = client.search_accounts(request, &global.call()).await?;
+            let page = client.search_accounts(request, &global.call_options()).await?;
             Ok((page.accounts, page.next_page_token))
         },
     )

@@ -4,7 +4,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::{AccountJson, AttributeForm, IdentifierJson, RestrictionJson, account_id};
 use serde_json::json;
 
-use crate::terminal::args::{Global, token_text};
+use crate::terminal::args::{Global, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -16,8 +16,8 @@ pub(crate) fn print_account(
 ) -> Result<(), Failure> {
     let account = account.ok_or_else(|| Failure::new(Exit::Internal, "the response contains no account"))?;
     let account = AccountJson::from(account);
-    let document = json!({ "account": account, "consistency_token": token_text(token) });
-    output::result(global.output, &document, || account_text(&account))
+    let document = json!({ "account": account, "consistency_token": consistency_token_text(token) });
+    output::print_result(global.output, &document, || account_text(&account))
 }
 
 /// Prints the account after a change, such as `created`. If that fails, the error says that the
@@ -31,7 +31,7 @@ pub(crate) fn print_changed_account(
     let id = changed.as_ref().map(|account| account.account_id.clone());
     let id = id.unwrap_or_default();
     print_account(global, changed, token)
-        .map_err(|failure| failure.after_success(format_args!("account {id} was {change}")))
+        .map_err(|failure| failure.after_successful_change(format_args!("account {id} was {change}")))
 }
 
 /// Prints the result of a lookup, with the identifier that matched.
@@ -45,13 +45,13 @@ pub(super) fn print_lookup(global: &Global, found: v1::LookupAccountResponse) ->
     let document = json!({
         "account": account,
         "matched_identifier": matched,
-        "consistency_token": token_text(&found.consistency_token),
+        "consistency_token": consistency_token_text(&found.consistency_token),
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let by = matched.iter().map(identifier_text).collect();
         format!(
             "{}\n{}",
-            output::fields(&[("matched", by)]),
+            output::format_fields(&[("matched", by)]),
             account_text(&account)
         )
     })
@@ -59,7 +59,7 @@ pub(super) fn print_lookup(global: &Global, found: v1::LookupAccountResponse) ->
 
 pub(super) fn account_text(account: &AccountJson) -> String {
     let time = |time: &Option<String>| time.clone().unwrap_or_default();
-    output::fields(&[
+    output::format_fields(&[
         ("account_id", account.account_id.clone()),
         ("state", account.state.clone()),
         ("etag", account.etag.clone()),

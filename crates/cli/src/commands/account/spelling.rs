@@ -58,7 +58,7 @@ pub(super) fn find_identifier<'i>(
     exact.or_else(|| {
         identifiers
             .clone()
-            .position(|one| is_equivalent(typed, one, rules))
+            .position(|one| is_other_spelling(typed, one, rules))
     })
 }
 
@@ -69,7 +69,7 @@ pub(super) fn has_exact_spelling(typed: &v1::IdentifierReference, identifier: &v
 }
 
 /// Whether `typed` is another spelling of this identifier.
-fn is_equivalent(typed: &v1::IdentifierReference, identifier: &v1::Identifier, rules: &RealmConfig) -> bool {
+fn is_other_spelling(typed: &v1::IdentifierReference, identifier: &v1::Identifier, rules: &RealmConfig) -> bool {
     if (typed.kind, &typed.issuer) != (identifier.kind, &identifier.issuer) {
         return false;
     }

@@ -26,9 +26,9 @@ pub(crate) async fn run(undelete: &Undelete, global: &Global) -> Result<(), Fail
         name: global.account_name(&undelete.account),
         etag: undelete.etag.clone().unwrap_or_default(),
         request_id: undelete.change.request_id(),
-        context: undelete.change.why.context(),
+        context: undelete.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.undelete_account(request, &global.call()).await?;
+    let response = global.client()?.undelete_account(request, &global.call_options()).await?;
     show::print_changed_account(global, "restored", response.account, &response.consistency_token)
 }

@@ -86,14 +86,14 @@ pub(crate) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
             name: global.account_name(&update.account),
             ..v1::GetAccountRequest::default()
         };
-        let found = client.get_account(get, &global.call()).await?;
+        let found = client.get_account(get, &global.call_options()).await?;
         let account = found.account.unwrap_or_default();
         change_restrictions(update, &account, &mut request);
         if changes_nothing(&request) {
             return show::print_account(global, Some(account), &found.consistency_token);
         }
     }
-    match client.update_account(request, &global.call()).await {
+    match client.update_account(request, &global.call_options()).await {
         Ok(response) => {
             show::print_changed_account(global, "changed", response.account, &response.consistency_token)
         }
@@ -200,7 +200,7 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
             true => String::new(),
             false => update.change.request_id(),
         },
-        context: update.change.why.context(),
+        context: update.change.why.request_context(),
         read_mask: None,
     })
 }

@@ -72,7 +72,7 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
         "log_time": log_time,
         "complete": is_complete,
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let end = match is_complete {
             true => "the end is complete",
             false => "other nodes may have later changes, so repeat this for their directories",
@@ -82,5 +82,5 @@ async fn archive_data_dir(archive: &Archive, global: &Global) -> Result<(), Fail
             survivor.node_id
         )
     })
-    .map_err(|failure| failure.after_success("the log is archived"))
+    .map_err(|failure| failure.after_successful_change("the log is archived"))
 }

@@ -75,7 +75,7 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
     }
     let log_time = time_text(stop.log_time);
     let document = json!({ "cluster_id": cluster_id, "log_index": stop.log_index, "log_time": log_time });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!("the log archive of cluster {cluster_id} is complete, and ends at {log_time}")
     })
 }

@@ -50,7 +50,7 @@ impl CopyProgress {
     pub(super) fn show_step(&mut self, step: RestoreStep) {
         match step {
             RestoreStep::Found(bytes) => {
-                let found = output::bytes(bytes);
+                let found = output::format_bytes(bytes);
                 self.bar
                     .suspend(|| note!("continuing an interrupted restore after {found} of the backup"));
                 self.resume_at(bytes);

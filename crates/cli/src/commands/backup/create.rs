@@ -16,7 +16,7 @@ use super::{backup_failure, backup_json, read_key, retry_policy};
 use crate::serve::data_dir;
 use crate::terminal::args::{AuditArgs, Global, not_empty};
 use crate::terminal::exit::{Exit, Failure};
-use crate::terminal::output::{self, bytes};
+use crate::terminal::output::{self, format_bytes};
 use crate::terminal::progress::{is_visible, thousands};
 
 /// Maximum number of attempts to copy a snapshot from a failing node. An attempt that resumes the
@@ -93,7 +93,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     // no node responds.
     let mut opened = nodes.open(earlier.as_ref(), true).await?;
     let earlier = earlier.filter(|earlier| earlier.is_of(&opened.source));
-    let reserved = match reserve_name(create, &place, earlier.as_ref(), nodes.now).await {
+    let reserved = match reserve_backup_name(create, &place, earlier.as_ref(), nodes.now).await {
         Ok(reserved) => reserved,
         Err(error) => {
             if earlier.is_none() {
@@ -104,7 +104,7 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     };
     let writer = match earlier {
         Some(earlier) => {
-            let copied = bytes(earlier.bookmark().bytes());
+            let copied = format_bytes(earlier.bookmark().bytes());
             note!("continuing the backup {} after {copied} of rows", earlier.name());
             Writer::resume(&reserved, earlier, key.as_ref())
         }
@@ -113,22 +113,22 @@ pub(super) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
     let manifest = copy_with_retries(create, &nodes, &mut opened, &reserved, writer, key.as_ref()).await?;
     let name = &manifest.name;
     nodes.release_snapshot(&opened).await;
-    record_backup(create, global, &client, &manifest, opened.export.header.log_time).await;
+    report_backup_to_cluster(create, global, &client, &manifest, opened.export.header.log_time).await;
     if key.is_none() {
-        warn_if_others_are_encrypted(&place).await;
+        warn_if_other_backups_are_encrypted(&place).await;
     }
-    output::result(global.output, &backup_json(&place, &manifest), || {
+    output::print_result(global.output, &backup_json(&place, &manifest), || {
         let shard = &manifest.shards[0];
         format!(
             "{} rows ({}) as of {}, from node {}, are in {}/{name}",
             thousands(shard.rows),
-            bytes(manifest.bytes()),
+            format_bytes(manifest.bytes()),
             shard.log_time,
             manifest.node_id,
             place.shown()
         )
     })
-    .map_err(|failure| failure.after_success(format_args!("the backup {name} is complete")))
+    .map_err(|failure| failure.after_successful_change(format_args!("the backup {name} is complete")))
 }
 
 /// The progress of the interrupted backup that `--resume` continues.
@@ -164,7 +164,7 @@ async fn find_interrupted_backup(
 
 /// Reserves the backup's name in the backup location, or takes over the reservation of an
 /// interrupted backup.
-async fn reserve_name<'p>(
+async fn reserve_backup_name<'p>(
     create: &Create,
     place: &'p Place,
     earlier: Option<&Progress>,
@@ -277,7 +277,7 @@ async fn copy_chunks(
 
 /// Warns after an unencrypted backup if other backups are encrypted, because `--key-file` may have
 /// been forgotten.
-async fn warn_if_others_are_encrypted(place: &Place) {
+async fn warn_if_other_backups_are_encrypted(place: &Place) {
     // Ignore errors, because the storage credentials may not allow listing backups.
     let backups = place.fail_fast().list().await.unwrap_or_default();
     let mut manifests = backups.iter().filter_map(|backup| backup.manifest.as_ref());
@@ -292,7 +292,7 @@ async fn warn_if_others_are_encrypted(place: &Place) {
 
 /// Reports the backup to the cluster, so that the age of the last backup can be monitored. The
 /// backup is usable even if this fails.
-async fn record_backup(
+async fn report_backup_to_cluster(
     create: &Create,
     global: &Global,
     client: &Client,
@@ -305,9 +305,9 @@ async fn record_backup(
             state_time,
             size_bytes: manifest.bytes(),
         }),
-        context: create.why.context(),
+        context: create.why.request_context(),
     };
-    if let Err(error) = client.record_backup(request, &global.call()).await {
+    if let Err(error) = client.record_backup(request, &global.call_options()).await {
         note!(
             "the backup is complete, but the cluster does not know of it, so holdfast_backup_age_seconds is too high: {error}"
         );

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{backup_failure, open_backup_location};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
-use crate::terminal::output::{self, bytes};
+use crate::terminal::output::{self, format_bytes};
 
 /// Delete the backups and the archived log of a cluster that no longer runs.
 ///
@@ -57,7 +57,7 @@ pub(super) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
     let document = json!({
         "cluster_id": id, "backups": names, "bytes": size, "log_files": removal.log_files, "deleted": delete.apply,
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!(
             "{} {} ({}) and {} of cluster {id}",
             if delete.apply {
@@ -66,7 +66,7 @@ pub(super) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
                 "--apply would delete"
             },
             counted(names.len() as u64, "backup", "backups"),
-            bytes(size),
+            format_bytes(size),
             counted(
                 removal.log_files as u64,
                 "file of the archived log",

@@ -38,7 +38,7 @@ impl LedgerArgs {
     }
 
     /// For each cluster named by the options, whether its erasures are re-applied.
-    pub(super) fn erasure_reapply_choices(&self) -> Result<BTreeMap<String, bool>, Failure> {
+    pub(super) fn reapply_erasures_by_cluster(&self) -> Result<BTreeMap<String, bool>, Failure> {
         if let Some(both) = self
             .erasures_of
             .iter()
@@ -56,7 +56,7 @@ impl LedgerArgs {
 }
 
 /// The hint that tells the operator how to resolve an error in the erasure ledgers.
-pub(super) fn problem_hint(problem: &LedgerProblem) -> String {
+pub(super) fn ledger_problem_hint(problem: &LedgerProblem) -> String {
     match problem {
         LedgerProblem::Unrelated(_) => "check the id, and add --ledger PLACE if its ledger is elsewhere".into(),
         LedgerProblem::Unencrypted => "if you trust it, add --allow-unencrypted; a cluster without [backup] encrypts its ledger \
@@ -73,10 +73,10 @@ pub(super) fn problem_hint(problem: &LedgerProblem) -> String {
     }
 }
 
-pub(super) fn problem_failure(problem: &LedgerProblem) -> Failure {
+pub(super) fn ledger_problem_failure(problem: &LedgerProblem) -> Failure {
     let exit = match problem {
         LedgerProblem::Unrelated(_) => Exit::Usage,
         LedgerProblem::Unencrypted | LedgerProblem::Gaps(_) | LedgerProblem::Undecided(_) => Exit::Conflict,
     };
-    Failure::new(exit, problem.to_string()).hint(problem_hint(problem))
+    Failure::new(exit, problem.to_string()).hint(ledger_problem_hint(problem))
 }

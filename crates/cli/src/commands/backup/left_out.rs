@@ -73,7 +73,7 @@ fn author_json(author: &Author) -> AuthorJson<'_> {
     }
 }
 
-fn part_json(part: &Part) -> PartJson<'_> {
+fn changed_part_json(part: &Part) -> PartJson<'_> {
     match part {
         Part::Restriction(one) => PartJson::Restriction {
             code: &one.code,
@@ -103,7 +103,7 @@ impl LeftOutChangesFile {
         }
     }
 
-    pub(super) fn write_finding(&mut self, finding: &Finding) -> Result<(), BackupError> {
+    pub(super) fn write_left_out_change(&mut self, finding: &Finding) -> Result<(), BackupError> {
         let mut also_by: Vec<_> = finding.authors.iter().map(author_json).collect();
         let mut last = also_by.pop().unwrap_or_default();
         last.time = last.time.or(finding.use_time.map(time_text));
@@ -112,7 +112,7 @@ impl LeftOutChangesFile {
             outcome: finding.outcome,
             realm: finding.realm.value.id.as_str(),
             account: finding.account.as_str(),
-            part: finding.part.as_ref().map(part_json),
+            part: finding.part.as_ref().map(changed_part_json),
             last,
             also_by,
             merged_into: finding.merged_into.as_ref().map(|id| id.as_str()),

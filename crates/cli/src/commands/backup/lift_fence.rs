@@ -54,9 +54,9 @@ pub(super) async fn run(lift: &LiftFence, global: &Global) -> Result<(), Failure
         lift.cluster,
         json!({ "cluster_id": lifting.cluster_id, "lifted": lifted }),
     );
-    output::result(global.output, &document, || match &lifted {
+    output::print_result(global.output, &document, || match &lifted {
         Some(new) => format!("cluster {old} takes writes again within seconds; cluster {new} now counts as a copy, so keep clients away from it"),
         None => format!("cluster {old} has no fence"),
     })
-    .map_err(|failure| failure.after_success("the fence is lifted"))
+    .map_err(|failure| failure.after_successful_change("the fence is lifted"))
 }

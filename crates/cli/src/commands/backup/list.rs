@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{backup_failure, retry_policy};
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
-use crate::terminal::output::{self, Format, bytes, table};
+use crate::terminal::output::{self, Format, format_bytes, format_table};
 use crate::terminal::progress::thousands;
 
 /// List the backups in a folder or a bucket, the newest last.
@@ -63,7 +63,7 @@ impl BackupEntry {
                 .map_or_else(String::new, |last| time_text(last.time)),
             shard.map_or_else(String::new, |shard| shard.log_index.to_string()),
             thousands(manifest.shards.iter().map(|shard| shard.rows).sum()),
-            bytes(manifest.bytes()),
+            format_bytes(manifest.bytes()),
             manifest.cluster_id.clone(),
             match &manifest.encryption {
                 Some(encryption) => encryption.key_fingerprint.clone().unwrap_or("unknown".into()),
@@ -106,13 +106,13 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     if global.output == Format::Json {
         let documents: Vec<Value> = entries.iter().map(BackupEntry::to_json).collect();
         let document = json!({ "place": place.shown(), "keeps_versions": place.keeps_versions(), "backups": documents, "clusters": Vec::from_iter(clusters.iter().map(cluster_json)) });
-        return output::line(&document.to_string());
+        return output::print_line(&document.to_string());
     }
     if entries.is_empty() {
-        output::line(&format!("{} has no backups", place.shown()))?;
+        output::print_line(&format!("{} has no backups", place.shown()))?;
         return print_clusters(&clusters);
     }
-    output::line(&table(
+    output::print_line(&format_table(
         &[
             "NAME",
             "STATE AS OF",
@@ -212,7 +212,7 @@ fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
         ]
     };
     let head = ["CLUSTER", "GENERATION", "LAST SEEN", "RESTORED FROM", "ROLE"];
-    output::line(&format!("\n{}", table(&head, clusters.iter().map(row).collect())))
+    output::print_line(&format!("\n{}", format_table(&head, clusters.iter().map(row).collect())))
 }
 
 /// Finds the archived log after each backup.

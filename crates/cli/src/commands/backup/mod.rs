@@ -128,7 +128,7 @@ pub(super) fn read_keys(files: &[PathBuf], allow_unencrypted: bool) -> Result<Ke
 }
 
 /// Warns if the restored state could not be verified against a state digest from the archived log.
-fn warn_if_no_digest(is_proven: bool) {
+fn warn_if_state_unverified(is_proven: bool) {
     if !is_proven {
         note!(
             "warning: the archived log has no digest of the cluster's state at or after that point in time, so only the \
@@ -155,7 +155,7 @@ pub(super) fn backup_failure(error: BackupError) -> Failure {
         | BackupError::OfOriginal { .. }
         | BackupError::Unencrypted(_)
         | BackupError::NewerFormat { .. } => Exit::Usage,
-        BackupError::LedgerProblem(problem) => return ledgers::problem_failure(problem),
+        BackupError::LedgerProblem(problem) => return ledgers::ledger_problem_failure(problem),
         BackupError::Refused(refusal) => match refusal.obstacle {
             RefusalKind::Input => Exit::Usage,
             RefusalKind::State => Exit::Conflict,

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::TerminalRestoreHost;
 use crate::commands::reach::{SESSION_STAMP_NOTE, SessionOwner};
 
-const ACCESS_WARNING: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
+const REVERTED_ACCESS_RULES_WARNING: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
                       redo later changes of roles and stops of callers";
 
 /// A restore report, rendered as JSON fields and as text.
@@ -25,9 +25,9 @@ impl RenderedReport {
     /// Renders a restore report, and prints its warnings.
     pub(crate) fn of(report: &Report, host: &TerminalRestoreHost) -> Self {
         let (erasures, erased) = render_erasures(&report.erased);
-        let (left_out, named) = render_changes(&report.changes, &host.left_out.path.to_string_lossy());
+        let (left_out, named) = render_left_out_changes(&report.changes, &host.left_out.path.to_string_lossy());
         let (purpose, meant) = render_cluster_origin(report);
-        let (collections, about_sessions) = render_sessions(report.ended.as_ref());
+        let (collections, about_sessions) = render_ended_sessions(report.ended.as_ref());
         let fate = report.ended.as_ref().map_or("kept", |_| "ended");
         RenderedReport {
             fields: [
@@ -38,7 +38,7 @@ impl RenderedReport {
                 ("codes", fate.into()),
                 ("collections", collections),
             ],
-            text: format!("{erased}\n{named}\n{about_sessions}\n{ACCESS_WARNING}{meant}"),
+            text: format!("{erased}\n{named}\n{about_sessions}\n{REVERTED_ACCESS_RULES_WARNING}{meant}"),
         }
     }
 
@@ -88,7 +88,7 @@ pub(super) fn render_archive_completeness(report: &Report, directory: &Path, now
 
 /// Reports whether the restore has ended sessions and one-time codes, and in which collections of
 /// each realm.
-fn render_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
+fn render_ended_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
     let Some(EndedSessions { realms, is_upgraded }) = ended else {
         let text = "sessions go on, also those that were logged out or ended after the restored time; one-time \
                     codes that were used since work again";
@@ -166,7 +166,7 @@ fn render_cluster_origin(report: &Report) -> (Value, String) {
     (document, format!("\n{text}"))
 }
 
-fn render_changes(changes: &Changes, file: &str) -> (Value, String) {
+fn render_left_out_changes(changes: &Changes, file: &str) -> (Value, String) {
     for why in &changes.unknown {
         note!("warning: the restore may lift restrictions and revive credentials that it cannot name: {why}");
     }
@@ -274,14 +274,14 @@ fn render_erasures(erased: &ErasureReport) -> (Value, String) {
     let text = format!(
         "erasures are known until {known_until}{missing}; erased again: {}{}{more}",
         parts.join(", "),
-        reapplied_lines(repeated, paused_until)
+        reapplied_erasure_lines(repeated, paused_until)
     );
     (document, text)
 }
 
 /// One report line for each kind of change that was made after the restored point in time and has
 /// been re-applied.
-fn reapplied_lines(repeated: &ReappliedErasures, paused_until: Option<String>) -> String {
+fn reapplied_erasure_lines(repeated: &ReappliedErasures, paused_until: Option<String>) -> String {
     let counts = [
         ("requests for deletion repeated", repeated.deletions),
         ("deletions undone", repeated.undeletions),

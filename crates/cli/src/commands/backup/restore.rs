@@ -13,7 +13,7 @@ use serde_json::json;
 use super::report::render_archive_completeness;
 use super::{
     RenderedReport, RestoreArgs, StateArgs, TerminalRestoreHost, backup_failure, open_backup_location,
-    open_engine_with_budget, warn_if_no_digest,
+    open_engine_with_budget, warn_if_state_unverified,
 };
 use crate::serve::{data_dir, settings};
 use crate::terminal::args::Global;
@@ -55,7 +55,7 @@ pub(crate) struct Restore {
 }
 
 /// Creates the new node's data directory, or opens that of an interrupted restore.
-async fn open_directory(config: &Config) -> Result<Arc<dyn Engine>, Failure> {
+async fn open_target_data_dir(config: &Config) -> Result<Arc<dyn Engine>, Failure> {
     data_dir::create(&config.node.data_dir)?;
     // Use the node's own memory budget, because it decides the size of the engine's tables and the
     // speed of a long log replay.
@@ -100,13 +100,13 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         return restoring.write_plan(&asked, &mut desk, global).await;
     }
     let prepared = Box::pin(asked.prepare(&mut desk)).await.map_err(backup_failure)?;
-    let engine = open_directory(&config).await?;
+    let engine = open_target_data_dir(&config).await?;
     let report = Box::pin(prepared.execute_restore(engine, &mut desk))
         .await
         .map_err(backup_failure)?;
     data_dir::chown_to_dir_owner(directory)?;
 
-    warn_if_no_digest(report.is_proven);
+    warn_if_state_unverified(report.is_proven);
     let (told, log_time) = (RenderedReport::of(&report, &desk), time_text(report.log_time));
     let (end, first_line) = render_archive_completeness(&report, directory, desk.now());
     let mut document = json!({
@@ -122,7 +122,7 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
         "proven": report.is_proven,
     });
     told.add_json_fields_to(&mut document);
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!(
             "{first_line}\nrestored the state of {log_time} (log entry {}, from backup {backup}) to {}\n{}\nstart the node: holdfast serve --config {}",
             report.position.index,
@@ -131,5 +131,5 @@ pub(super) async fn run(restore: &Restore, global: &Global) -> Result<(), Failur
             restore.config.display()
         )
     })
-    .map_err(|failure| failure.after_success("the backup was restored"))
+    .map_err(|failure| failure.after_successful_change("the backup was restored"))
 }

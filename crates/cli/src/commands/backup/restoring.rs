@@ -147,7 +147,7 @@ fn new_backup_encryption_key(config: &Config) -> Result<Option<Option<Key>>, Fai
 
 impl RestoreArgs {
     /// The full names of the accounts and realms from `--spare` and `--spare-file`.
-    fn spared_names(&self) -> Result<BTreeSet<String>, Failure> {
+    fn names_exempt_from_reapply(&self) -> Result<BTreeSet<String>, Failure> {
         let mut names = self.spare.clone();
         if let Some(file) = &self.spare_file {
             let lines = text::read(file)?;
@@ -198,9 +198,9 @@ impl RestoreArgs {
                 .or(copy.then_some(Purpose::Copy)),
             running: self.purpose.fence.iter().map(Uuid::to_string).collect(),
             without_fence: self.purpose.no_fence,
-            relatives: self.ledgers.erasure_reapply_choices()?,
+            relatives: self.ledgers.reapply_erasures_by_cluster()?,
             accepts_gaps: self.accept_missing_erasures,
-            spared: self.spared_names()?,
+            spared: self.names_exempt_from_reapply()?,
             sparing: self.erasure_exemptions()?,
             keeps_sessions: self.keep_sessions,
             pause_ms: self.pause_purges.map_or(0, |length| length.as_millis() as u64),
@@ -296,7 +296,7 @@ impl RestoreArgs {
         let known_until = time_text(known.known_until);
         let document =
             json!({ "plan": path, "lines": lines, "known_until": known_until, "unknown": known.unknown });
-        output::result(global.output, &document, || {
+        output::print_result(global.output, &document, || {
             format!(
                 "{} has {}, known until {known_until}; nothing was restored",
                 path.display(),
@@ -358,7 +358,7 @@ impl RestoreHost for TerminalRestoreHost {
     }
 
     fn found(&mut self, finding: &Finding) -> Result<(), BackupError> {
-        self.left_out.write_finding(finding)
+        self.left_out.write_left_out_change(finding)
     }
 
     fn flush_findings(&mut self, changes: &Changes) -> Result<(), BackupError> {

@@ -46,13 +46,13 @@ impl SourceNodes<'_> {
         keep_again: bool,
     ) -> Result<StateStream, Failure> {
         let request = v1::ExportStateRequest {
-            context: self.why.context(),
+            context: self.why.request_context(),
             keep: true,
             ..Default::default()
         };
         let Some((earlier, kept_state)) = earlier.and_then(|earlier| Some((earlier, earlier.kept_state()?)))
         else {
-            return self.open_any(&request).await;
+            return self.open_stream_from_any_node(&request).await;
         };
         let rest = v1::ExportStateRequest {
             keep: false,
@@ -66,7 +66,7 @@ impl SourceNodes<'_> {
         let wait = earlier.resume_timeout().max(RESUME_TIMEOUT_MIN);
         let (end, mut has_told) = (Instant::now() + wait, false);
         let keep = loop {
-            let failure = match self.open_node(&node, &rest).await {
+            let failure = match self.open_stream_from_node(&node, &rest).await {
                 Ok(opened) if earlier.is_of(&opened.source) => return Ok(opened),
                 // The node sent a different snapshot, so the backup cannot be resumed. This stream
                 // cannot start a new backup either, because it may lack its first rows. The node
@@ -84,10 +84,10 @@ impl SourceNodes<'_> {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
-        self.open_any(&v1::ExportStateRequest { keep, ..request }).await
+        self.open_stream_from_any_node(&v1::ExportStateRequest { keep, ..request }).await
     }
 
-    async fn open_node(&self, node: &str, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
+    async fn open_stream_from_node(&self, node: &str, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
         let address = nodes::resolve_address(self.client, self.global, node).await?;
         let node = self.client.node(&address)?;
         match node
@@ -101,7 +101,7 @@ impl SourceNodes<'_> {
 
     /// Starts streaming a snapshot from the most suitable node. If a node cannot send one, the next
     /// node is tried.
-    async fn open_any(&self, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
+    async fn open_stream_from_any_node(&self, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
         let (client, global) = (self.client, self.global);
         let addresses = match self.chosen {
             Some(node) => vec![nodes::resolve_address(client, global, node).await?],
@@ -157,9 +157,9 @@ impl SourceNodes<'_> {
         };
         let request = v1::ReleaseStateRequest {
             kept_state,
-            context: self.why.context(),
+            context: self.why.request_context(),
         };
-        if let Err(error) = node.release_state(request, &self.global.call()).await {
+        if let Err(error) = node.release_state(request, &self.global.call_options()).await {
             let node = opened.source.node_id;
             note!("node {node} keeps the state of this backup on its disk for another day: {error}");
         }

@@ -13,12 +13,12 @@ use holdfast_storage::schema::ledger;
 use serde_json::json;
 
 use super::copy_progress::CopyProgress;
-use super::ledgers::{LedgerArgs, problem_failure, problem_hint};
+use super::ledgers::{LedgerArgs, ledger_problem_failure, ledger_problem_hint};
 use super::scratch::ScratchDir;
 use super::secrets::{self, RootKeyArgs};
 use super::{
     StateArgs, backup_failure, backup_json, engine_failure, open_backup_location, open_engine,
-    warn_if_no_digest,
+    warn_if_state_unverified,
 };
 use crate::serve::data_dir;
 use crate::terminal::args::Global;
@@ -89,7 +89,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .map_err(backup_failure)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
     let kin = generations
-        .family(&manifest.cluster_id, &verify.ledgers.erasure_reapply_choices()?)
+        .family(&manifest.cluster_id, &verify.ledgers.reapply_erasures_by_cluster()?)
         .await
         .map_err(backup_failure)?;
     require_newest_state(&kin, &chosen)
@@ -104,7 +104,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     let restored = restore(place, manifest, chosen.until, &keys, engine, copied)
         .await
         .map_err(backup_failure)?;
-    warn_if_no_digest(restored.is_proven);
+    warn_if_state_unverified(restored.is_proven);
     let (position, is_proven) = (restored.position, restored.is_proven);
     let state = restored.restored.state();
     let log_time = time_text(state.stamp.millis());
@@ -124,7 +124,7 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
     document["erasures_known_until"] = json!(later.known_until.map(time_text));
     document["missing_erasures"] = json!(later.gaps);
     document["undecided_clusters"] = json!(later.undecided);
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let rows: u64 = manifest.shards.iter().map(|shard| shard.rows).sum();
         let mut text = format!(
             "{}/{} is good: all {} rows were restored and are the same",
@@ -160,10 +160,10 @@ async fn check_ledgers(
         Some(problem @ LedgerProblem::Undecided(_)) if verify.list_erased.is_none() => {
             note!(
                 "warning: a restore needs a decision: {problem}; {}",
-                problem_hint(&problem)
+                ledger_problem_hint(&problem)
             );
         }
-        Some(problem) => return Err(problem_failure(&problem)),
+        Some(problem) => return Err(ledger_problem_failure(&problem)),
         None => {}
     }
     for gap in &later.gaps {
@@ -188,12 +188,12 @@ async fn check_ledgers(
         );
     }
     if let Some(file) = &verify.list_erased {
-        write_erased_list(file, view, &later)?;
+        write_later_erasures_file(file, view, &later)?;
     }
     Ok(later)
 }
 
-fn write_erased_list(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
+fn write_later_erasures_file(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
     let lines = losses(view, later)
         .map_err(engine_failure)?
         .into_iter()

@@ -44,7 +44,7 @@ pub(super) fn run(create: &CreateCa, format: Format) -> Result<(), Failure> {
     files.write(&certificate.pem(), &key.serialize_pem())?;
     let expires = expiry_date(&params);
     let document = json!({ "ca": files.certificate, "ca_key": files.key, "expire_date": expires });
-    output::result(format, &document, || {
+    output::print_result(format, &document, || {
         format!(
             "# The CA is valid until {expires}. Keep {} away from the nodes.\n\
              # In the section [tls] of every node:\n\
@@ -53,5 +53,5 @@ pub(super) fn run(create: &CreateCa, format: Format) -> Result<(), Failure> {
             toml_quote(&files.certificate)
         )
     })
-    .map_err(|failure| failure.after_success("the CA was created"))
+    .map_err(|failure| failure.after_successful_change("the CA was created"))
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use rcgen::ExtendedKeyUsagePurpose;
 
-use super::{PEER_NAME, SigningArgs, is_dns_name, leaf_params, shell_quote};
+use super::{DEFAULT_PEER_DNS_NAME, SigningArgs, is_dns_name, leaf_cert_params, shell_quote};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -22,7 +22,7 @@ pub(crate) struct CreateClient {
 
 /// Parses the name of a client.
 fn parse_client_name(text: &str) -> Result<String, String> {
-    if text.eq_ignore_ascii_case(PEER_NAME) {
+    if text.eq_ignore_ascii_case(DEFAULT_PEER_DNS_NAME) {
         return Err("only nodes may have this name, because it gives access to the peer port".to_owned());
     }
     if !is_dns_name(text) {
@@ -33,10 +33,10 @@ fn parse_client_name(text: &str) -> Result<String, String> {
 
 /// Runs the command.
 pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> {
-    let mut params = leaf_params(vec![create.name.clone()], &create.name, create.signing.valid)?;
+    let mut params = leaf_cert_params(vec![create.name.clone()], &create.name, create.signing.valid)?;
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     let issued = create.signing.issue(&params, &create.name)?;
-    output::result(format, &issued.to_json(), || {
+    output::print_result(format, &issued.to_json(), || {
         format!(
             "# The certificate is valid until {}. Its serial number is {}.\n\
              export HOLDFAST_TLS_CA={}\n\
@@ -49,5 +49,5 @@ pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> 
             shell_quote(&issued.files.key)
         )
     })
-    .map_err(|failure| failure.after_success("the certificate was created"))
+    .map_err(|failure| failure.after_successful_change("the certificate was created"))
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 use rcgen::ExtendedKeyUsagePurpose;
 
-use super::{PEER_NAME, SigningArgs, leaf_params, parse_host, toml_quote};
+use super::{DEFAULT_PEER_DNS_NAME, SigningArgs, leaf_cert_params, parse_host, toml_quote};
 use crate::terminal::args::not_empty;
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
@@ -18,7 +18,7 @@ pub(crate) struct CreateNode {
     #[arg(value_name = "HOST", required = true, value_parser = parse_host)]
     hosts: Vec<String>,
     /// The name that all nodes' certificates have (`tls.peer_name`).
-    #[arg(long, value_name = "NAME", default_value = PEER_NAME, value_parser = parse_host)]
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_PEER_DNS_NAME, value_parser = parse_host)]
     peer_name: String,
     /// Name of the new files, without `.pem` and `.key`. Default: the first host.
     #[arg(long, value_name = "NAME", value_parser = not_empty)]
@@ -34,7 +34,7 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
     if !names.contains(&create.peer_name) {
         names.push(create.peer_name.clone());
     }
-    let mut params = leaf_params(names, first, create.signing.valid)?;
+    let mut params = leaf_cert_params(names, first, create.signing.valid)?;
     // Nodes connect to each other, so they also need client authentication.
     params.extended_key_usages = vec![
         ExtendedKeyUsagePurpose::ServerAuth,
@@ -43,9 +43,9 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
     let issued = create
         .signing
         .issue(&params, create.file.as_deref().unwrap_or(first))?;
-    output::result(format, &issued.to_json(), || {
+    output::print_result(format, &issued.to_json(), || {
         let peer_name = match create.peer_name.as_str() {
-            PEER_NAME => String::new(),
+            DEFAULT_PEER_DNS_NAME => String::new(),
             other => format!("\npeer_name = \"{other}\""),
         };
         format!(
@@ -62,5 +62,5 @@ pub(super) fn run(create: &CreateNode, format: Format) -> Result<(), Failure> {
             toml_quote(&issued.ca)
         )
     })
-    .map_err(|failure| failure.after_success("the certificate was created"))
+    .map_err(|failure| failure.after_successful_change("the certificate was created"))
 }

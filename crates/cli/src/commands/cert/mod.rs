@@ -28,7 +28,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::Format;
 
 /// The default name that a node's certificate must have for connections between nodes.
-const PEER_NAME: &str = "node.holdfast.internal";
+const DEFAULT_PEER_DNS_NAME: &str = "node.holdfast.internal";
 /// Certificates are backdated by this much, to tolerate clock skew.
 const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(3_600);
 /// The longest validity of a certificate: 100 years. A limit is needed because dates end with the
@@ -130,7 +130,7 @@ impl IssuedCert {
 }
 
 /// The parameters of a leaf certificate with these host names and IP addresses.
-fn leaf_params(names: Vec<String>, common_name: &str, valid: Duration) -> Result<CertificateParams, Failure> {
+fn leaf_cert_params(names: Vec<String>, common_name: &str, valid: Duration) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(names).map_err(|error| cert_creation_failure(&error))?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

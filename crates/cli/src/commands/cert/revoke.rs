@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 use serde_json::json;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use crate::terminal::args::{AuditArgs, Global, token_text};
+use crate::terminal::args::{AuditArgs, Global, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::{output, pem};
 
@@ -44,11 +44,11 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
     let request = v1::RevokeCertificateRequest {
         serial_number: serial.to_string(),
         undo: revoke.undo,
-        context: revoke.why.context(),
+        context: revoke.why.request_context(),
     };
     let response = global
         .client()?
-        .revoke_certificate(request, &global.call())
+        .revoke_certificate(request, &global.call_options())
         .await?;
     if response.access.is_some_and(|access| access.rules.is_empty()) && !revoke.undo {
         note!(
@@ -59,13 +59,13 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
     let document = json!({
         "serial_number": serial.as_str(),
         "revoked": !revoke.undo,
-        "consistency_token": token_text(&response.consistency_token),
+        "consistency_token": consistency_token_text(&response.consistency_token),
     });
     let done = match revoke.undo {
         false => format!("the certificate with the serial number {serial} is revoked"),
         true => format!("the certificate with the serial number {serial} is not revoked"),
     };
-    output::result(global.output, &document, || done.clone()).map_err(|failure| failure.after_success(&done))
+    output::print_result(global.output, &document, || done.clone()).map_err(|failure| failure.after_successful_change(&done))
 }
 
 /// The serial number of the first certificate in a file.

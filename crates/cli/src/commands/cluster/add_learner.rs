@@ -28,7 +28,7 @@ pub(super) async fn run(add: &AddLearner, global: &Global) -> Result<(), Failure
         addresses: add.addresses.to_proto(),
         expected_membership_id: add.guarded.expected_id(),
         validate_only: add.guarded.validate_only,
-        context: add.guarded.why.context(),
+        context: add.guarded.why.request_context(),
     };
     let response = global
         .client()?

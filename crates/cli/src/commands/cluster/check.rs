@@ -69,7 +69,7 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         return Err(Failure::new(Exit::Conflict, why)
             .hint("keep these hosts, or first run `holdfast cluster remove NODE` for each member"));
     }
-    output::result(global.output, &json!({ "ok": true }), || {
+    output::print_result(global.output, &json!({ "ok": true }), || {
         "all members run on these hosts".to_owned()
     })
 }

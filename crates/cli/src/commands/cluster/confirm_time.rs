@@ -26,16 +26,16 @@ pub(crate) struct ConfirmTime {
 /// Runs the command.
 pub(crate) async fn run(confirm: &ConfirmTime, global: &Global) -> Result<(), Failure> {
     let request = v1::ConfirmTimeRequest {
-        context: confirm.why.context(),
+        context: confirm.why.request_context(),
         time: Some(timestamp(SystemClock.now())),
     };
-    let done = global.client()?.confirm_time(request, &global.call()).await?;
+    let done = global.client()?.confirm_time(request, &global.call_options()).await?;
     let [confirmed_s, set_back_s] =
         [done.confirmed, done.set_back].map(|span| span.map_or(0, |span| span.seconds.unsigned_abs()));
     let resume_time = done.oldest_birth_time.map(time_text);
     let document =
         json!({ "confirmed_s": confirmed_s, "set_back_s": set_back_s, "writes_resume_time": resume_time });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let what = match (confirmed_s, set_back_s) {
             (0, 0) => "the cluster's time was right already".to_owned(),
             (_, 0) => format!(
@@ -52,5 +52,5 @@ pub(crate) async fn run(confirm: &ConfirmTime, global: &Global) -> Result<(), Fa
             None => what,
         }
     })
-    .map_err(|failure| failure.after_success("the time is confirmed"))
+    .map_err(|failure| failure.after_successful_change("the time is confirmed"))
 }

@@ -31,10 +31,10 @@ pub(super) async fn run(drain: &Drain, global: &Global) -> Result<(), Failure> {
     let node = client.node(&address)?;
     let request = v1::DrainRequest {
         undo: drain.undo,
-        context: drain.why.context(),
+        context: drain.why.request_context(),
     };
     let status = node
-        .drain(request, &global.call())
+        .drain(request, &global.call_options())
         .await
         .map_err(|error| nodes::node_call_error(error, &address))?
         .node
@@ -44,8 +44,8 @@ pub(super) async fn run(drain: &Drain, global: &Global) -> Result<(), Failure> {
         .as_str_name()
         .trim_start_matches("SERVING_STATE_");
     let document = json!({ "node_id": status.node_id, "serving": serving });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!("node {} is {}", status.node_id, serving.to_lowercase())
     })
-    .map_err(|failure| failure.after_success("the change was made"))
+    .map_err(|failure| failure.after_successful_change("the change was made"))
 }

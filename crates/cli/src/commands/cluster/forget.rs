@@ -28,11 +28,11 @@ pub(crate) struct Forget {
 pub(super) async fn run(forget: &Forget, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
     let request = v1::ForgetRequest {
-        context: forget.why.context(),
+        context: forget.why.request_context(),
     };
-    let number = client.forget(request, &global.call()).await?.number;
+    let number = client.forget(request, &global.call_options()).await?.number;
     if forget.no_wait {
-        return output::result(global.output, &json!({ "number": number, "done": false }), || {
+        return output::print_result(global.output, &json!({ "number": number, "done": false }), || {
             "the members remove what was erased; `holdfast cluster status` shows what is left".to_owned()
         });
     }
@@ -54,7 +54,7 @@ pub(super) async fn run(forget: &Forget, global: &Global) -> Result<(), Failure>
         },
         "members": privacy::members_json(&status),
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         if number == 0 {
             return "nothing was erased yet".to_owned();
         }
@@ -80,7 +80,7 @@ fn compaction_progress(status: &PrivacyStatus, number: u64) -> Option<Vec<String
     let mut lines = privacy::member_lines(status, |node| {
         match (node.pass_obstacle.as_str(), node.pass_ratio) {
             _ if node.clean_number >= number => "is clean".to_owned(),
-            ("", Some(ratio)) => format!("rewrites its files: {}", privacy::coarse_percent(ratio)),
+            ("", Some(ratio)) => format!("rewrites its files: {}", privacy::rounded_percent_text(ratio)),
             ("", None) => "has not begun".to_owned(),
             (obstacle, _) => format!("waits: {obstacle}"),
         }

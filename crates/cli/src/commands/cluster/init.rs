@@ -43,13 +43,13 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
     let request = v1::InitClusterRequest {
         without_asking_backups: init.without_asking_backups,
         without_silent_nodes: init.without_silent_nodes,
-        context: init.why.context(),
+        context: init.why.request_context(),
     };
     // Make one attempt per call. If the client retried, it would end with a timeout error, which
     // would hide the node's own error.
     let options = CallOptions {
         attempts_max: Some(1),
-        ..global.call()
+        ..global.call_options()
     };
     let v1::InitClusterResponse { cluster_id, created } = 'asking: loop {
         let mut errors = Vec::new();
@@ -83,7 +83,7 @@ pub(super) async fn run(init: &Init, global: &Global) -> Result<(), Failure> {
         wait_for_leader(&client, global).await?;
     }
     let document = json!({ "cluster_id": cluster_id, "created": created });
-    output::result(global.output, &document, || match created {
+    output::print_result(global.output, &document, || match created {
         true => format!("created cluster {cluster_id}"),
         false => format!("cluster {cluster_id} exists already; nothing was changed"),
     })

@@ -32,14 +32,14 @@ pub(super) async fn run(change: &LogLevel, global: &Global) -> Result<(), Failur
     let node = client.node(&address)?;
     let request = v1::SetLogLevelRequest {
         level: change.level.clone().unwrap_or_default(),
-        context: change.why.context(),
+        context: change.why.request_context(),
     };
     let level = node
-        .set_log_level(request, &global.call())
+        .set_log_level(request, &global.call_options())
         .await
         .map_err(|error| nodes::node_call_error(error, &address))?
         .level;
     let document = json!({ "node": address, "level": level });
-    output::result(global.output, &document, || format!("{address} logs {level}"))
-        .map_err(|failure| failure.after_success("the change was made"))
+    output::print_result(global.output, &document, || format!("{address} logs {level}"))
+        .map_err(|failure| failure.after_successful_change("the change was made"))
 }

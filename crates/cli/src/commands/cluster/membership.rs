@@ -77,10 +77,10 @@ pub(super) fn print_membership(
     if let Some(warning) = &warning {
         document["warning"] = json!(warning);
     }
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let rows = membership.members.iter().map(member_row).collect();
         let table =
-            output::table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows) + &members_by_zone(&membership);
+            output::format_table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows) + &members_by_zone(&membership);
         let warning = warning.map_or_else(String::new, |warning| format!("\nwarning: {warning}"));
         if validate_only {
             format!("{table}\nthis would be the result; nothing was changed (--validate-only){warning}")
@@ -90,7 +90,7 @@ pub(super) fn print_membership(
     })
     .map_err(|failure| match validate_only {
         true => failure,
-        false => failure.after_success("the membership was changed"),
+        false => failure.after_successful_change("the membership was changed"),
     })
 }
 

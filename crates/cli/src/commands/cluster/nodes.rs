@@ -72,7 +72,7 @@ pub(in crate::commands) async fn query_all_statuses(
     }
     for (node_id, address) in known {
         if !found.iter().any(|found| found.node_id == Some(node_id)) {
-            found.push(reused_address_report(node_id, address));
+            found.push(report_for_reassigned_address(node_id, address));
         }
     }
     found.sort_by_key(|found| (found.node_id.is_none(), found.node_id));
@@ -85,7 +85,7 @@ pub(in crate::commands) async fn query_all_statuses(
 
 /// The report for a member whose address now belongs to another node, for example because the
 /// member was rebuilt under a new ID.
-fn reused_address_report(node_id: u64, address: String) -> NodeReport {
+fn report_for_reassigned_address(node_id: u64, address: String) -> NodeReport {
     let why = "another node has its address";
     NodeReport {
         address,

@@ -23,7 +23,7 @@ pub(crate) async fn fetch_privacy_status(
     global: &Global,
 ) -> Result<PrivacyStatus, ClientError> {
     let request = v1::GetPrivacyStatusRequest {};
-    client.get_privacy_status(request, &global.call()).await
+    client.get_privacy_status(request, &global.call_options()).await
 }
 
 /// Polls the status until `progress` returns `None`, and prints each new progress line. If the wait
@@ -76,7 +76,7 @@ pub(crate) fn member_lines(
 }
 
 /// Formats a ratio as a percentage in steps of five, so that a long wait prints few progress lines.
-pub(crate) fn coarse_percent(ratio: f64) -> String {
+pub(crate) fn rounded_percent_text(ratio: f64) -> String {
     format!("{} %", (ratio * 20.0) as u32 * 5)
 }
 

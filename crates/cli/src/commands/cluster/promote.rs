@@ -26,7 +26,7 @@ pub(super) async fn run(promote: &Promote, global: &Global) -> Result<(), Failur
         node_id: promote.node,
         expected_membership_id: promote.guarded.expected_id(),
         validate_only: promote.guarded.validate_only,
-        context: promote.guarded.why.context(),
+        context: promote.guarded.why.request_context(),
     };
     let response = global
         .client()?

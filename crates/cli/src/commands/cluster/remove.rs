@@ -26,7 +26,7 @@ pub(super) async fn run(remove: &Remove, global: &Global) -> Result<(), Failure>
         node_id: remove.node,
         expected_membership_id: remove.guarded.expected_id(),
         validate_only: remove.guarded.validate_only,
-        context: remove.guarded.why.context(),
+        context: remove.guarded.why.request_context(),
     };
     let response = global
         .client()?

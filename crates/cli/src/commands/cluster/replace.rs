@@ -34,7 +34,7 @@ pub(super) async fn run(replace: &Replace, global: &Global) -> Result<(), Failur
         addresses: replace.addresses.to_proto(),
         expected_membership_id: replace.guarded.expected_id(),
         validate_only: replace.guarded.validate_only,
-        context: replace.guarded.why.context(),
+        context: replace.guarded.why.request_context(),
     };
     let response = global
         .client()?

@@ -86,7 +86,7 @@ pub(super) async fn run(command: &RollOut, global: &Global) -> Result<(), Failur
         }
         sleep(POLL_INTERVAL).await;
     }
-    output::result(global.output, &json!({ "done": true }), || {
+    output::print_result(global.output, &json!({ "done": true }), || {
         match command.prepare {
             true => "no member will lose its pod".to_owned(),
             false => "all pods are up to date, and serve".to_owned(),
@@ -118,7 +118,7 @@ impl RolloutJob<'_> {
             pods: self.api.pods().await?,
         };
         match self.command.prepare {
-            true => view.plan_removals(&self.command.layout, &self.api.pods_with_claims().await?),
+            true => view.plan_removals(&self.command.layout, &self.api.pods_with_volume_claims().await?),
             false => view.plan_update(&self.command.layout),
         }
     }

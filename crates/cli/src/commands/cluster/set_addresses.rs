@@ -29,7 +29,7 @@ pub(super) async fn run(set: &SetAddresses, global: &Global) -> Result<(), Failu
         addresses: set.addresses.to_proto(),
         expected_membership_id: set.guarded.expected_id(),
         validate_only: set.guarded.validate_only,
-        context: set.guarded.why.context(),
+        context: set.guarded.why.request_context(),
     };
     let response = global
         .client()?

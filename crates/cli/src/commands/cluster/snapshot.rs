@@ -43,7 +43,7 @@ pub(super) async fn run(snapshot: &Snapshot, global: &Global) -> Result<(), Fail
     for address in addresses {
         let node = client.node(&address)?;
         let request = v1::TriggerSnapshotRequest {
-            context: snapshot.why.context(),
+            context: snapshot.why.request_context(),
         };
         match node.trigger_snapshot(request, &global.long_call_options()).await {
             Ok(response) => {
@@ -51,7 +51,7 @@ pub(super) async fn run(snapshot: &Snapshot, global: &Global) -> Result<(), Fail
                 let document = json!({
                     "node": address, "snapshot_index": snapshot_index, "purged_index": purged_index,
                 });
-                output::result(global.output, &document, || {
+                output::print_result(global.output, &document, || {
                     format!(
                         "{address}: state written up to {snapshot_index}, log deleted up to {purged_index}"
                     )

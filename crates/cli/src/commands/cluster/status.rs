@@ -37,7 +37,7 @@ pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
         );
     }
     let nodes: Vec<Value> = found.iter().map(node_json).collect();
-    output::result(global.output, &json!({ "nodes": nodes }), || status_text(&found))?;
+    output::print_result(global.output, &json!({ "nodes": nodes }), || status_text(&found))?;
     let answered = found
         .iter()
         .filter_map(|found| found.status.as_ref().ok()?.node.as_ref());

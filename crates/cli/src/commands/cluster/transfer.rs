@@ -22,18 +22,18 @@ pub(crate) struct Transfer {
 pub(super) async fn run(transfer: &Transfer, global: &Global) -> Result<(), Failure> {
     let request = v1::TransferLeadershipRequest {
         node_id: transfer.node.unwrap_or_default(),
-        context: transfer.why.context(),
+        context: transfer.why.request_context(),
     };
     let response = global
         .client()?
-        .transfer_leadership(request, &global.call())
+        .transfer_leadership(request, &global.call_options())
         .await?;
     let document = json!({ "leader_node_id": response.leader_node_id, "term": response.term });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         format!(
             "node {} is the leader in term {}",
             response.leader_node_id, response.term
         )
     })
-    .map_err(|failure| failure.after_success("leadership was transferred"))
+    .map_err(|failure| failure.after_successful_change("leadership was transferred"))
 }

@@ -76,8 +76,8 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
             None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::current_binary())),
         };
         match next::plan_restart(&found, &due) {
-            NextRestart::Restart { node_id, admin } => return print_next_node(global, node_id, &admin, &due),
-            NextRestart::Done => return print_completion(global, next::leader_shard(&found)),
+            NextRestart::Restart { node_id, admin } => return print_next_node_to_restart(global, node_id, &admin, &due),
+            NextRestart::Done => return print_restarts_complete(global, next::leader_shard(&found)),
             NextRestart::Wait(why) if Instant::now() >= give_up => {
                 return Err(
                     Failure::new(Exit::Unavailable, format!("no node can be restarted now: {why}"))
@@ -95,9 +95,9 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
 }
 
 /// Prints the node to restart next.
-fn print_next_node(global: &Global, node_id: u64, admin: &str, due: &RestartFilter) -> Result<(), Failure> {
+fn print_next_node_to_restart(global: &Global, node_id: u64, admin: &str, due: &RestartFilter) -> Result<(), Failure> {
     let document = json!({ "node_id": node_id, "admin": admin, "done": false });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let what = match due {
             RestartFilter::OlderThan(_) => "install the new release there and restart it",
             RestartFilter::StartedBefore(_) | RestartFilter::Nodes(_) => "restart it",
@@ -107,7 +107,7 @@ fn print_next_node(global: &Global, node_id: u64, admin: &str, due: &RestartFilt
 }
 
 /// Reports that no node needs a restart, and whether the upgrade can still be rolled back.
-fn print_completion(global: &Global, leader: Option<&v1::ShardStatus>) -> Result<(), Failure> {
+fn print_restarts_complete(global: &Global, leader: Option<&v1::ShardStatus>) -> Result<(), Failure> {
     let shard = leader.cloned().unwrap_or_default();
     let finalize_time = shard.finalize_time.map(time_text);
     let document = json!({
@@ -117,7 +117,7 @@ fn print_completion(global: &Global, leader: Option<&v1::ShardStatus>) -> Result
         "pending_feature_level": shard.pending_feature_level,
         "finalize_time": finalize_time,
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let undo = match (shard.pending_feature_level, finalize_time) {
             (0, _) => return "no node is left to restart".to_owned(),
             (_, Some(time)) => format!("until {time}"),
@@ -143,14 +143,14 @@ async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
         );
     }
     let request = v1::FinalizeUpgradeRequest {
-        context: upgrade.why.context(),
+        context: upgrade.why.request_context(),
     };
     let level = client
-        .finalize_upgrade(request, &global.call())
+        .finalize_upgrade(request, &global.call_options())
         .await?
         .feature_level;
-    output::result(global.output, &json!({ "feature_level": level }), || {
+    output::print_result(global.output, &json!({ "feature_level": level }), || {
         format!("the upgrade is final: the cluster has feature level {level}")
     })
-    .map_err(|failure| failure.after_success("the upgrade is final"))
+    .map_err(|failure| failure.after_successful_change("the upgrade is final"))
 }

@@ -54,7 +54,7 @@ impl Empty {
                 failure
             })?;
         let document = json!({ "collection": self.name, "owners": emptied });
-        output::result(global.output, &document, || {
+        output::print_result(global.output, &document, || {
             format!(
                 "deleted the items of {} in {}",
                 counted(emptied, "owner", "owners"),
@@ -75,7 +75,7 @@ impl Empty {
             ..Default::default()
         };
         loop {
-            let page = client.list_items(request.clone(), &global.call()).await?;
+            let page = client.list_items(request.clone(), &global.call_options()).await?;
             let mut owners: Vec<_> = page.items.iter().map(|item| account_of(&item.name)).collect();
             owners.dedup();
             let deletions = stream::iter(owners).map(|owner| self.delete_owner_items(client, global, owner));
@@ -98,10 +98,10 @@ impl Empty {
     ) -> Result<(), ClientError> {
         let request = v1::DeleteCollectionRequest {
             name: format!("{owner}/collections/{}", self.name),
-            context: self.why.context(),
+            context: self.why.request_context(),
             ..Default::default()
         };
-        match client.delete_collection(request, &global.call()).await {
+        match client.delete_collection(request, &global.call_options()).await {
             Err(error) if error.reason == "ACCOUNT_PURGED" => Ok(()),
             deleted => deleted.map(drop),
         }

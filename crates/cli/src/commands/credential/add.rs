@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::secret::{self, Kind};
 use super::show;
-use crate::terminal::args::{ChangeArgs, Global, SecretArgGuard, token_text};
+use crate::terminal::args::{ChangeArgs, Global, SecretArgGuard, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -55,12 +55,12 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
             ..v1::Credential::default()
         }),
         request_id: add.change.request_id(),
-        context: add.change.why.context(),
+        context: add.change.why.request_context(),
         account_etag: String::new(),
         kept_session: None,
         end_sessions: matches!(add.kind, Kind::PasswordHash),
     };
-    let response = global.client()?.add_credential(request, &global.call()).await?;
+    let response = global.client()?.add_credential(request, &global.call_options()).await?;
     let credential = response.credential.ok_or_else(|| {
         let why = "this request added the credential before, and it was revoked since";
         Failure::new(Exit::NotFound, why)
@@ -68,9 +68,9 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
     let document = json!({
         "credential": show::credential_json(&credential),
         "revision": response.revision,
-        "consistency_token": token_text(&response.consistency_token),
+        "consistency_token": consistency_token_text(&response.consistency_token),
     });
-    output::result(global.output, &document, || show::credential_text(&credential)).map_err(|failure| {
-        failure.after_success(format_args!("credential {} was added", credential.credential_id))
+    output::print_result(global.output, &document, || show::credential_text(&credential)).map_err(|failure| {
+        failure.after_successful_change(format_args!("credential {} was added", credential.credential_id))
     })
 }

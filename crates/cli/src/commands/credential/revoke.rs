@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::terminal::args::{ChangeArgs, Global, token_text};
+use crate::terminal::args::{ChangeArgs, Global, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -27,18 +27,18 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
         name: global.account_name(&revoke.account),
         credential_id: revoke.credential.clone(),
         request_id: revoke.change.request_id(),
-        context: revoke.change.why.context(),
+        context: revoke.change.why.request_context(),
         account_etag: String::new(),
         kept_session: None,
     };
     let response = global
         .client()?
-        .revoke_credential(request, &global.call())
+        .revoke_credential(request, &global.call_options())
         .await?;
     let document = json!({
         "revision": response.revision,
-        "consistency_token": token_text(&response.consistency_token),
+        "consistency_token": consistency_token_text(&response.consistency_token),
     });
-    output::result(global.output, &document, || "revoked".to_owned())
-        .map_err(|failure| failure.after_success("the credential was revoked"))
+    output::print_result(global.output, &document, || "revoked".to_owned())
+        .map_err(|failure| failure.after_successful_change("the credential was revoked"))
 }

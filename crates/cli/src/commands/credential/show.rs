@@ -25,7 +25,7 @@ pub(super) fn table_row(credential: &v1::Credential) -> Vec<String> {
 
 /// A credential as lines of text.
 pub(super) fn credential_text(credential: &v1::Credential) -> String {
-    output::fields(&[
+    output::format_fields(&[
         ("credential_id", credential.credential_id.clone()),
         ("kind", kind_name(credential).to_owned()),
         ("display_name", credential.display_name.clone()),
@@ -56,7 +56,7 @@ pub(super) fn activity_text(activity: &v1::LoginActivity) -> String {
         Some(attempt) => format!("{} ({})", optional_time_text(attempt.time), attempt.method),
         None => "never".to_owned(),
     };
-    output::fields(&[
+    output::format_fields(&[
         ("last login", last(&activity.last_success)),
         ("last failure", last(&activity.last_failure)),
         ("failures since", activity.failures_since_success.to_string()),

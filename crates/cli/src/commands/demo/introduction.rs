@@ -12,7 +12,7 @@ use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 
 /// Prints the introduction, or the addresses as JSON.
-pub(super) fn print(
+pub(super) fn print_introduction(
     cluster: &LocalCluster,
     program: &Path,
     keeps_data: bool,
@@ -75,7 +75,7 @@ fn introduction_text(cluster: &LocalCluster, program: &Path, keeps_data: bool) -
             ]
         })
         .collect();
-    let table = output::table(
+    let table = output::format_table(
         &["NODE", "APPLICATIONS", "OPERATORS", "CONSOLE AND METRICS"],
         rows,
     );

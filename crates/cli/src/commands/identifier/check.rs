@@ -6,7 +6,7 @@ use holdfast_formats::json::time_text;
 use serde_json::json;
 
 use crate::commands::account::reference::parse_reference;
-use crate::terminal::args::{Freshness, Global, token_text};
+use crate::terminal::args::{Freshness, Global, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -29,7 +29,7 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         identifier: Some(check.identifier.clone()),
         consistency: check.freshness.consistency()?,
     };
-    let found = global.client()?.check_identifier(request, &global.call()).await?;
+    let found = global.client()?.check_identifier(request, &global.call_options()).await?;
     let availability = found
         .availability()
         .as_str_name()
@@ -41,14 +41,14 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         "account_id": account,
         "verified": found.verified,
         "quarantine_end_time": end,
-        "consistency_token": token_text(&found.consistency_token),
+        "consistency_token": consistency_token_text(&found.consistency_token),
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let verified = match found.availability() {
             v1::IdentifierAvailability::Taken => found.verified.to_string(),
             _ => String::new(),
         };
-        output::fields(&[
+        output::format_fields(&[
             ("availability", availability.to_owned()),
             ("account_id", account.to_owned()),
             ("verified", verified),

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Purpose;
 use crate::commands::account::reference::parse_reference;
-use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, token_text};
+use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -51,24 +51,24 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
         purpose: create.purpose.to_proto(),
         replaced_identifier: create.replaces.clone(),
         request_id: create.change.request_id(),
-        context: create.change.why.context(),
+        context: create.change.why.request_context(),
     };
     let created = global
         .client()?
-        .create_verification_code(request, &global.call())
+        .create_verification_code(request, &global.call_options())
         .await?;
     let expire_time = created.expire_time.map(time_text);
     let document = json!({
         "code": created.code,
         "expire_time": expire_time,
         "revision": created.revision,
-        "consistency_token": token_text(&created.consistency_token),
+        "consistency_token": consistency_token_text(&created.consistency_token),
     });
-    output::result(global.output, &document, || {
-        output::fields(&[
+    output::print_result(global.output, &document, || {
+        output::format_fields(&[
             ("code", created.code.clone()),
             ("expires", expire_time.clone().unwrap_or_default()),
         ])
     })
-    .map_err(|failure| failure.after_success("the code was created"))
+    .map_err(|failure| failure.after_successful_change("the code was created"))
 }

@@ -53,12 +53,12 @@ pub(super) async fn run(redeem: &RedeemCode, global: &Global) -> Result<(), Fail
             hash: hash.trim().to_owned(),
         }),
         request_id: redeem.change.request_id(),
-        context: redeem.change.why.context(),
+        context: redeem.change.why.request_context(),
         read_mask: None,
     };
     let done = global
         .client()?
-        .redeem_verification_code(request, &global.call())
+        .redeem_verification_code(request, &global.call_options())
         .await?;
     show::print_changed_account(global, "changed", done.account, &done.consistency_token)
 }

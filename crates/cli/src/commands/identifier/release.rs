@@ -5,7 +5,7 @@ use holdfast_client::v1;
 use serde_json::json;
 
 use crate::commands::account::reference::parse_reference;
-use crate::terminal::args::{ChangeArgs, Global, token_text};
+use crate::terminal::args::{ChangeArgs, Global, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -36,16 +36,16 @@ pub(super) async fn run(release: &Release, global: &Global) -> Result<(), Failur
         name: global.account_name(&release.account),
         identifier: Some(release.identifier.clone()),
         request_id: release.change.request_id(),
-        context: release.change.why.context(),
+        context: release.change.why.request_context(),
     };
     let response = global
         .client()?
-        .release_identifier(request, &global.call())
+        .release_identifier(request, &global.call_options())
         .await?;
     let document = json!({
         "revision": response.revision,
-        "consistency_token": token_text(&response.consistency_token),
+        "consistency_token": consistency_token_text(&response.consistency_token),
     });
-    output::result(global.output, &document, || "released".to_owned())
-        .map_err(|failure| failure.after_success("the identifier was released"))
+    output::print_result(global.output, &document, || "released".to_owned())
+        .map_err(|failure| failure.after_successful_change("the identifier was released"))
 }

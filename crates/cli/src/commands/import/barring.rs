@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use crate::terminal::exit::Failure;
 
-pub(super) struct AccountBlocker {
+pub(super) struct RejectedAccountBlocker {
     client: Client,
     options: ImportOptions,
     generation: u64,
@@ -19,9 +19,9 @@ pub(super) struct AccountBlocker {
     sent: Arc<Mutex<VecDeque<(u64, String)>>>,
 }
 
-impl AccountBlocker {
+impl RejectedAccountBlocker {
     pub(super) fn new(client: Client, options: ImportOptions, generation: u64) -> Self {
-        AccountBlocker {
+        RejectedAccountBlocker {
             client,
             options,
             generation,
@@ -30,7 +30,7 @@ impl AccountBlocker {
     }
 
     /// A callback that records each item as pending. Call it before the item is sent.
-    pub(super) fn item_tracker(&self) -> impl Fn(&v1::ImportItem) + use<> {
+    pub(super) fn sent_item_recorder(&self) -> impl Fn(&v1::ImportItem) + use<> {
         let (sent, mirrors) = (self.sent.clone(), self.options.mode == v1::ImportMode::Mirror);
         move |item| {
             if mirrors && AccountId::new(item.account_id.as_str()).is_ok() {

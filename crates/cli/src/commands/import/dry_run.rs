@@ -23,7 +23,7 @@ pub(super) async fn run(import: &Import, global: &Global, mut input: Input) -> R
         // If the realm could not be read, the cluster is probably unreachable, so use a short
         // timeout.
         call: if input.realm.is_some() {
-            global.call()
+            global.call_options()
         } else {
             CallOptions::deadline(REALM_READ_TIMEOUT)
         },

@@ -27,7 +27,7 @@ pub(super) async fn fetch_realm(
         consistency: None,
     };
     let options = match mode.mirrors() {
-        true => global.call(),
+        true => global.call_options(),
         false => CallOptions::deadline(REALM_READ_TIMEOUT),
     };
     match client.get_realm(request, &options).await {

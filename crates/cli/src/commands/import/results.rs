@@ -7,7 +7,7 @@ use holdfast_import::Report;
 use parking_lot::Mutex;
 use tonic::Code;
 
-use super::barring::AccountBlocker;
+use super::barring::RejectedAccountBlocker;
 use crate::terminal::exit::{Exit, Failure};
 
 /// Waits for the import stream's first event, which says where the import resumes. The report needs
@@ -35,7 +35,7 @@ pub(super) async fn await_resume_index(
 pub(super) async fn collect_results(
     events: &mut Import,
     report: &Mutex<Report>,
-    barring: &AccountBlocker,
+    barring: &RejectedAccountBlocker,
 ) -> Result<(), Failure> {
     let lock = || report.lock();
     let failed = loop {

@@ -24,7 +24,7 @@ const REALM_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Compares the rules stored beside `file` with those of the realm. Applies them if this is a
 /// restore into an empty realm.
-pub(super) async fn reconcile_rules(
+pub(super) async fn compare_or_restore_realm_rules(
     client: &Client,
     global: &Global,
     file: &Path,
@@ -42,7 +42,7 @@ pub(super) async fn reconcile_rules(
         return Ok(());
     };
     let options = if restore {
-        global.call()
+        global.call_options()
     } else {
         CallOptions::deadline(REALM_READ_TIMEOUT)
     };
@@ -120,7 +120,7 @@ async fn update_realm_rules(
         ..v1::UpdateRealmRequest::default()
     };
     add_new_rule_paths(request.realm.as_ref(), request.update_mask.as_mut());
-    client.update_realm(request, &global.call()).await?;
+    client.update_realm(request, &global.call_options()).await?;
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use prost_types::Timestamp;
 use serde_json::json;
 
 use super::{ItemRef, collection_resource_name, open_input, print_item};
-use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty, token_text};
+use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -88,9 +88,9 @@ impl Put {
             restored_update_time: None,
             session_stamp: self.session_stamp.clone().unwrap_or_default(),
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
         };
-        let response = global.client()?.put_item(request, &global.call()).await?;
+        let response = global.client()?.put_item(request, &global.call_options()).await?;
         print_stored_item(
             global,
             &response.etag,
@@ -144,9 +144,9 @@ impl Update {
             expire_time: self.expiry.expire_time,
             etag: self.etag.clone().unwrap_or_default(),
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
         };
-        let response = global.client()?.update_item(request, &global.call()).await?;
+        let response = global.client()?.update_item(request, &global.call_options()).await?;
         print_stored_item(
             global,
             &response.etag,
@@ -163,12 +163,12 @@ fn print_stored_item(
     token: &[u8],
 ) -> Result<(), Failure> {
     let expires = expire_time.map(time_text);
-    let document = json!({ "etag": etag, "expire_time": expires, "consistency_token": token_text(token) });
+    let document = json!({ "etag": etag, "expire_time": expires, "consistency_token": consistency_token_text(token) });
     let until = expires.map(|time| format!(", until {time}")).unwrap_or_default();
-    let shown = output::result(global.output, &document, || {
+    let shown = output::print_result(global.output, &document, || {
         format!("stored with etag {etag}{until}")
     });
-    shown.map_err(|failure| failure.after_success("the item was stored"))
+    shown.map_err(|failure| failure.after_successful_change("the item was stored"))
 }
 
 /// Reads an item value from a file. Reading stops as soon as the size limit is exceeded.
@@ -221,9 +221,9 @@ pub(crate) struct Delete {
 
 impl Delete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
-        let (client, options) = (global.client()?, global.call());
+        let (client, options) = (global.client()?, global.call_options());
         let name = collection_resource_name(global, &self.account, &self.collection);
-        let (request_id, context) = (self.change.request_id(), self.change.why.context());
+        let (request_id, context) = (self.change.request_id(), self.change.why.request_context());
         let token = match &self.key {
             Some(key) => {
                 let request = v1::DeleteItemRequest {
@@ -247,9 +247,9 @@ impl Delete {
                     .consistency_token
             }
         };
-        let document = json!({ "consistency_token": token_text(&token) });
-        output::result(global.output, &document, || "deleted".to_owned())
-            .map_err(|failure| failure.after_success("it was deleted"))
+        let document = json!({ "consistency_token": consistency_token_text(&token) });
+        output::print_result(global.output, &document, || "deleted".to_owned())
+            .map_err(|failure| failure.after_successful_change("it was deleted"))
     }
 }
 
@@ -267,16 +267,16 @@ impl Take {
         let request = v1::TakeItemRequest {
             name: self.item.resource_name(global),
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
         };
         let again = format!(
             "the item was taken, and `--request-id {}` shows it again",
             request.request_id
         );
-        let response = global.client()?.take_item(request, &global.call()).await?;
+        let response = global.client()?.take_item(request, &global.call_options()).await?;
         let state = (self.item.account == "-").then(|| response.account_state());
         print_item(global, response.item, state, &response.consistency_token)
-            .map_err(|failure| failure.after_success(again))
+            .map_err(|failure| failure.after_successful_change(again))
     }
 }
 
@@ -322,16 +322,16 @@ impl Add {
             ttl: self.expiry.ttl.map(time::duration),
             expire_time: self.expiry.expire_time,
             request_id: self.change.request_id(),
-            context: self.change.why.context(),
+            context: self.change.why.request_context(),
         };
-        let response = global.client()?.increment_item(request, &global.call()).await?;
+        let response = global.client()?.increment_item(request, &global.call_options()).await?;
         let document = json!({
             "value": response.value,
             "etag": response.etag,
             "expire_time": response.expire_time.map(time_text),
-            "consistency_token": token_text(&response.consistency_token),
+            "consistency_token": consistency_token_text(&response.consistency_token),
         });
-        let shown = output::result(global.output, &document, || response.value.to_string());
-        shown.map_err(|failure| failure.after_success("the counter was changed"))
+        let shown = output::print_result(global.output, &document, || response.value.to_string());
+        shown.map_err(|failure| failure.after_successful_change("the counter was changed"))
     }
 }

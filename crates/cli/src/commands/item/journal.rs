@@ -39,7 +39,7 @@ pub(super) async fn realm_identity(client: &Client, global: &Global) -> Result<V
         names: vec![format!("{}/accounts/item-import", global.realm_name())],
         ..v1::BatchGetAccountsRequest::default()
     };
-    let answer = client.batch_get_accounts(request, &global.call()).await?;
+    let answer = client.batch_get_accounts(request, &global.call_options()).await?;
     let token = ConsistencyToken::decode(&answer.consistency_token).map_err(|_| {
         Failure::new(
             Exit::Internal,
@@ -71,7 +71,7 @@ impl Journal {
         Ok(Journal { file, realm, earlier })
     }
 
-    fn digest(&self, line: &str) -> Digest {
+    fn line_digest(&self, line: &str) -> Digest {
         let mut digest = Digest::default();
         self.realm
             .clone()
@@ -86,13 +86,13 @@ impl Journal {
         self.earlier
             .as_chunks()
             .0
-            .binary_search(&self.digest(line))
+            .binary_search(&self.line_digest(line))
             .is_ok()
     }
 
     /// Records a completed line without buffering, because the command may be killed.
     pub(super) fn record_line(&self, line: &str) -> io::Result<()> {
-        (&self.file).write_all(&self.digest(line))
+        (&self.file).write_all(&self.line_digest(line))
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {

@@ -15,7 +15,7 @@ use holdfast_formats::files;
 use holdfast_formats::json::ItemJson;
 use serde_json::json;
 
-use crate::terminal::args::{Global, token_text};
+use crate::terminal::args::{Global, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -118,7 +118,7 @@ fn print_item(
     token: &[u8],
 ) -> Result<(), Failure> {
     let item = ItemJson::from(item.unwrap_or_default());
-    let mut document = json!({ "item": item, "consistency_token": token_text(token) });
+    let mut document = json!({ "item": item, "consistency_token": consistency_token_text(token) });
     let mut fields = Vec::new();
     if let Some(state) = state.filter(|state| *state != v1::AccountState::Unspecified) {
         let state = state.as_str_name().trim_start_matches("ACCOUNT_STATE_");
@@ -133,5 +133,5 @@ fn print_item(
         ("updated", item.update_time.clone().unwrap_or_default()),
         ("expires", item.expire_time.clone().unwrap_or_default()),
     ]);
-    output::result(global.output, &document, || output::fields(&fields))
+    output::print_result(global.output, &document, || output::format_fields(&fields))
 }

@@ -33,7 +33,7 @@ impl Get {
             name: self.item.resource_name(global),
             consistency: self.freshness.consistency()?,
         };
-        let response = global.client()?.get_item(request, &global.call()).await?;
+        let response = global.client()?.get_item(request, &global.call_options()).await?;
         if !self.raw {
             return print_item(global, response.item, None, &response.consistency_token);
         }
@@ -68,7 +68,7 @@ impl Lookup {
             read_mask: None,
             consistency: self.freshness.consistency()?,
         };
-        let response = global.client()?.lookup_item(request, &global.call()).await?;
+        let response = global.client()?.lookup_item(request, &global.call_options()).await?;
         let state = Some(response.account_state());
         print_item(global, response.item, state, &response.consistency_token)
     }
@@ -121,7 +121,7 @@ impl List {
         let first_column = usize::from(self.account != "-");
         let mut rows = Vec::new();
         let show = |item: ItemJson| match global.output {
-            Format::Json => output::line(&json!(item).to_string()),
+            Format::Json => output::print_line(&json!(item).to_string()),
             Format::Human => {
                 rows.push(item_row(item).split_off(first_column));
                 Ok(())
@@ -129,7 +129,7 @@ impl List {
         };
         let has_more = for_each_item(&global.client()?, global, request, limit, show).await?;
         if !rows.is_empty() {
-            output::line(&output::table(
+            output::print_line(&output::format_table(
                 &["ACCOUNT", "COLLECTION", "KEY", "ETAG", "EXPIRES", "VALUE"][first_column..],
                 rows,
             ))?;
@@ -167,7 +167,7 @@ pub(super) async fn for_each_item(
 ) -> Result<bool, Failure> {
     loop {
         request.page_size = i32::try_from(limit).unwrap_or(i32::MAX);
-        let page = client.list_items(request.clone(), &global.call()).await?;
+        let page = client.list_items(request.clone(), &global.call_options()).await?;
         limit = limit.saturating_sub(page.items.len());
         page.items.into_iter().try_for_each(|item| visit(item.into()))?;
         if limit == 0 || page.next_page_token.is_empty() {

@@ -10,7 +10,7 @@ use prost::Message;
 use serde_json::json;
 
 use super::{escape_control_chars, open_input, value_text};
-use crate::terminal::args::{ChangeArgs, Global, token_text};
+use crate::terminal::args::{ChangeArgs, Global, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -42,7 +42,7 @@ impl Transact {
             let why = "the transaction cannot have `requestId` or `context`; use --request-id, --actor and --reason";
             return Err(Failure::usage(why));
         }
-        (request.request_id, request.context) = (self.change.request_id(), self.change.why.context());
+        (request.request_id, request.context) = (self.change.request_id(), self.change.why.request_context());
         if !request.parts.is_empty() && request.parent.is_empty() {
             request.parent = global.realm_name();
         }
@@ -51,7 +51,7 @@ impl Transact {
             *name = global.account_name(name);
         }
         let creates = request.parts.iter().any(|part| part.new_account.is_some());
-        let mut response = Box::pin(global.client()?.transact(request, &global.call())).await?;
+        let mut response = Box::pin(global.client()?.transact(request, &global.call_options())).await?;
         if response.parts.is_empty() {
             let (item_etag, revision) = (response.item_etag, response.revision);
             response
@@ -63,7 +63,7 @@ impl Transact {
         let mut document = json!({
             "parts": parts.collect::<Vec<_>>(),
             "counters": response.counters,
-            "consistency_token": token_text(&response.consistency_token),
+            "consistency_token": consistency_token_text(&response.consistency_token),
         });
         let mut lines = vec!["done".to_owned()];
         if !response.counters.is_empty() {
@@ -83,8 +83,8 @@ impl Transact {
             );
             document["taken"] = json!(taken);
         }
-        let shown = output::result(global.output, &document, || lines.join("\n"));
-        shown.map_err(|failure| failure.after_success("the transaction took effect"))
+        let shown = output::print_result(global.output, &document, || lines.join("\n"));
+        shown.map_err(|failure| failure.after_successful_change("the transaction took effect"))
     }
 
     fn read_request(&self) -> Result<v1::TransactRequest, Failure> {

@@ -193,7 +193,7 @@ impl Import {
         if self.dry_run {
             document["dry_run"] = true.into();
         }
-        output::result(global.output, &document, || {
+        output::print_result(global.output, &document, || {
             if self.dry_run {
                 return format!("well-formed: {imported}, rejected: {rejected}; nothing was sent");
             }
@@ -281,13 +281,13 @@ impl Import {
                 ));
             }
         };
-        request.context = self.why.context();
+        request.context = self.why.request_context();
         // Send even an item that seems expired, because only the cluster's clock decides that.
         // Count the item as expired if the cluster rejects its `expire_time`, and that time is less
         // than an hour ahead of the local clock.
         let is_near =
             (request.expire_time).is_some_and(|end| end.seconds < jiff::Timestamp::now().as_second() + 3_600);
-        let Err(error) = client.put_item(request, &global.call()).await else {
+        let Err(error) = client.put_item(request, &global.call_options()).await else {
             return Ok(LineOutcome::Imported);
         };
         let is_past = |wrong: &holdfast_types::FieldViolation| is_near && wrong.field == "expire_time";

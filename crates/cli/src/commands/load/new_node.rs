@@ -76,7 +76,7 @@ impl NewNode {
             cluster,
             root: config.root_keys(),
             realm,
-            context: self.why.context(),
+            context: self.why.request_context(),
             limits: Limits::default(),
             observer: stages.clone(),
             runtime: tokio::runtime::Handle::current(),
@@ -103,8 +103,8 @@ impl NewNode {
                 self.config.display()
             )
         };
-        output::result(global.output, &document, text)
-            .map_err(|failure| failure.after_success("the load is complete"))?;
+        output::print_result(global.output, &document, text)
+            .map_err(|failure| failure.after_successful_change("the load is complete"))?;
         Ok(rejected)
     }
 }

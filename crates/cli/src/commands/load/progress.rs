@@ -100,7 +100,7 @@ impl Observer for StageProgress {
                     bar.message(),
                     100 * done / total.max(1)
                 ),
-                None => note!("{}: {}", bar.message(), output::bytes(done)),
+                None => note!("{}: {}", bar.message(), output::format_bytes(done)),
             }
         }
     }
@@ -111,14 +111,14 @@ impl Observer for StageProgress {
 }
 
 /// Prints the import report's messages above the progress bar.
-pub(super) struct MessagePrinter(pub(super) Arc<dyn Observer>);
+pub(super) struct ReportMessagePrinter(pub(super) Arc<dyn Observer>);
 
-impl ReportDisplay for MessagePrinter {
+impl ReportDisplay for ReportMessagePrinter {
     fn say(&self, text: &str) {
         self.0.say(text);
     }
 
     fn table(&self, head: &[&str], rows: Vec<Vec<String>>) -> String {
-        output::table(head, rows)
+        output::format_table(head, rows)
     }
 }

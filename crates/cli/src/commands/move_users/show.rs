@@ -38,14 +38,14 @@ pub(super) fn check_report_text(checked: &MoveCheckReport) -> String {
             found.examples.join(", ")
         )
     });
-    output::fields(&[
+    output::format_fields(&[
         ("mapping", join_lines(written)),
         ("users", thousands(checked.users)),
         ("passwords", join_lines(forms)),
         ("time of the copy", time_estimate_text(checked.copy_seconds)),
         (
             "space on each node",
-            format!("about {}", output::bytes(checked.bytes_per_node)),
+            format!("about {}", output::format_bytes(checked.bytes_per_node)),
         ),
         ("warnings", join_lines(&checked.warnings)),
         ("obstacles", join_lines(&checked.obstacles)),
@@ -70,7 +70,7 @@ pub(super) fn status_report_text(status: &Status) -> String {
             thousands(status.users)
         ),
     };
-    output::fields(&[
+    output::format_fields(&[
         ("phase", format!("{}: {writer}", status.phase.name())),
         (
             "run",
@@ -99,7 +99,7 @@ pub(super) fn status_report_text(status: &Status) -> String {
 }
 
 pub(super) fn verification_report_text(verified: &VerificationReport) -> String {
-    output::fields(&[
+    output::format_fields(&[
         ("users compared", thousands(verified.users)),
         ("read again", thousands(verified.doubted)),
         ("open problems", thousands(verified.open_problems)),
@@ -120,7 +120,7 @@ fn problems_table(first: &[Problem], count: u64) -> String {
             .map(|text| replace_control_chars(text))
             .into()
     });
-    let table = output::table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());
+    let table = output::format_table(&["USER", "PROBLEM", "DETAIL", "WHAT TO DO"], rows.collect());
     match count > first.len() as u64 {
         true => format!("\n{table}\nThe table holdfast_move.problems has all of them."),
         false => format!("\n{table}"),
@@ -152,7 +152,7 @@ pub(super) fn prometheus_metrics(status: &Status) -> String {
 
 pub(super) fn print_cutover(format: Format, writer: &str, pause: Option<Duration>) -> Result<(), Failure> {
     let seconds = pause.unwrap_or_default().as_secs_f64();
-    output::result(format, &json!({ "pause_seconds": seconds }), || match pause {
+    output::print_result(format, &json!({ "pause_seconds": seconds }), || match pause {
         Some(_) => format!("{writer} takes the writes, after a pause of {seconds:.1} s"),
         None => format!("{writer} takes the writes already"),
     })
@@ -161,7 +161,7 @@ pub(super) fn print_cutover(format: Format, writer: &str, pause: Option<Duration
 /// Prints the result of `move settle`. Fails if the row and its account still differ.
 pub(super) fn print_settle_result(format: Format, problem: Option<Problem>) -> Result<(), Failure> {
     let left = Vec::from_iter(problem);
-    output::result(format, &json!({ "problems": left }), || match left.is_empty() {
+    output::print_result(format, &json!({ "problems": left }), || match left.is_empty() {
         true => "the row follows its account".to_owned(),
         false => format!("the row and its account still differ{}", problems_table(&left, 1)),
     })?;
@@ -169,7 +169,7 @@ pub(super) fn print_settle_result(format: Format, problem: Option<Problem>) -> R
 }
 
 pub(super) fn forced_rollback_report(forced: &ForcedRollbackReport) -> String {
-    output::fields(&[
+    output::format_fields(&[
         ("writes", "the source takes them".to_owned()),
         (
             "complete until",
@@ -183,7 +183,7 @@ pub(super) fn forced_rollback_report(forced: &ForcedRollbackReport) -> String {
     ])
 }
 
-pub(super) fn finish_message(is_abandoned: bool) -> &'static str {
+pub(super) fn move_finished_message(is_abandoned: bool) -> &'static str {
     match is_abandoned {
         true => "the move is abandoned; the realm still has its copy of the accounts, until you delete it",
         false => {

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::show;
 use crate::commands::reach::SessionOwner;
-use crate::terminal::args::{AuditArgs, Global, duration_with_unit, not_empty, token_text};
+use crate::terminal::args::{AuditArgs, Global, duration_with_unit, not_empty, consistency_token_text};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -19,7 +19,7 @@ pub(super) async fn list(global: &Global) -> Result<(), Failure> {
     let (client, mut request) = (global.client()?, v1::ListRealmsRequest::default());
     let mut realms = Vec::new();
     loop {
-        let page = client.list_realms(request.clone(), &global.call()).await?;
+        let page = client.list_realms(request.clone(), &global.call_options()).await?;
         realms.extend(page.realms);
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
@@ -29,7 +29,7 @@ pub(super) async fn list(global: &Global) -> Result<(), Failure> {
     if global.output == Format::Json {
         return realms
             .iter()
-            .try_for_each(|realm| output::line(&show::to_json(realm).to_string()));
+            .try_for_each(|realm| output::print_line(&show::to_json(realm).to_string()));
     }
     let row = |realm: &v1::Realm| {
         let count =
@@ -38,13 +38,13 @@ pub(super) async fn list(global: &Global) -> Result<(), Failure> {
             realm.name.trim_start_matches("realms/").to_owned(),
             count(|usage| usage.accounts.to_string()),
             count(|usage| usage.items.to_string()),
-            count(|usage| output::bytes(usage.stored_bytes)),
+            count(|usage| output::format_bytes(usage.stored_bytes)),
             realm.purge_time.map_or("in use".to_owned(), |time| {
                 format!("deleted, purged from {}", time_text(time))
             }),
         ]
     };
-    output::line(&output::table(
+    output::print_line(&output::format_table(
         &["REALM", "ACCOUNTS", "ITEMS", "STORED", "STATE"],
         realms.iter().map(row).collect(),
     ))
@@ -70,10 +70,10 @@ impl Create {
                 ..v1::Realm::default()
             }),
             rules_of: self.rules_of.as_deref().map(realm_name).unwrap_or_default(),
-            context: self.why.context(),
+            context: self.why.request_context(),
             ..v1::CreateRealmRequest::default()
         };
-        let response = global.client()?.create_realm(request, &global.call()).await?;
+        let response = global.client()?.create_realm(request, &global.call_options()).await?;
         print_realm_state(global, "created", response.realm, &response.consistency_token)
     }
 }
@@ -102,10 +102,10 @@ impl Delete {
             name: realm_name(&self.name),
             confirm: self.confirm.clone(),
             grace: Some(time::duration(self.grace)),
-            context: self.why.context(),
+            context: self.why.request_context(),
             validate_only: false,
         };
-        let response = global.client()?.delete_realm(request, &global.call()).await?;
+        let response = global.client()?.delete_realm(request, &global.call_options()).await?;
         print_realm_state(global, "deleted", response.realm, &response.consistency_token)
     }
 }
@@ -123,10 +123,10 @@ impl Undelete {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let request = v1::UndeleteRealmRequest {
             name: realm_name(&self.name),
-            context: self.why.context(),
+            context: self.why.request_context(),
             validate_only: false,
         };
-        let response = global.client()?.undelete_realm(request, &global.call()).await?;
+        let response = global.client()?.undelete_realm(request, &global.call_options()).await?;
         print_realm_state(global, "in use", response.realm, &response.consistency_token)
     }
 }
@@ -152,14 +152,14 @@ impl EndSessions {
         let request = v1::EndRealmSessionsRequest {
             name: name.clone(),
             confirm: self.confirm.clone(),
-            context: self.why.context(),
+            context: self.why.request_context(),
         };
         let response = global
             .client()?
-            .end_realm_sessions(request, &global.call())
+            .end_realm_sessions(request, &global.call_options())
             .await?;
         let (collections, text) = SessionOwner::Realm(&name).end_sessions_report(response.reach);
-        output::result(
+        output::print_result(
             global.output,
             &json!({ "name": name, "collections": collections }),
             || text,
@@ -182,9 +182,9 @@ fn print_realm_state(
     let purge = realm
         .purge_time
         .map(|time| format!("; its data is purged from {} on", time_text(time)));
-    let document = json!({ "realm": show::to_json(&realm), "consistency_token": token_text(token) });
-    let shown = output::result(global.output, &document, || {
+    let document = json!({ "realm": show::to_json(&realm), "consistency_token": consistency_token_text(token) });
+    let shown = output::print_result(global.output, &document, || {
         format!("{done}{}", purge.unwrap_or_default())
     });
-    shown.map_err(|failure| failure.after_success(done))
+    shown.map_err(|failure| failure.after_successful_change(done))
 }

@@ -45,10 +45,10 @@ impl Mirror {
             mirror,
             etag: super::fetch_realm(global).await?.etag,
             confirm: self.confirm.clone().unwrap_or_default(),
-            context: self.why.context(),
+            context: self.why.request_context(),
             validate_only: false,
         };
-        let response = global.client()?.set_mirror(request, &global.call()).await?;
+        let response = global.client()?.set_mirror(request, &global.call_options()).await?;
         super::show::print_realm(global, response.realm, &response.consistency_token, false)
     }
 }

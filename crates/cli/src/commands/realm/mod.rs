@@ -51,7 +51,7 @@ pub(crate) async fn fetch_realm(global: &Global) -> Result<v1::Realm, Failure> {
         name: global.realm_name(),
         consistency: None,
     };
-    let found = global.client()?.get_realm(request, &global.call()).await?;
+    let found = global.client()?.get_realm(request, &global.call_options()).await?;
     Ok(found.realm.unwrap_or_default())
 }
 
@@ -74,11 +74,11 @@ pub(crate) async fn change_rules(
             update_mask: Some(prost_types::FieldMask {
                 paths: vec![format!("config.{rule}")],
             }),
-            context: why.context(),
+            context: why.request_context(),
             validate_only: false,
         };
         add_new_rule_paths(request.realm.as_ref(), request.update_mask.as_mut());
-        match global.client()?.update_realm(request, &global.call()).await {
+        match global.client()?.update_realm(request, &global.call_options()).await {
             Err(error) if error.reason == "ETAG_MISMATCH" && attempt < UPDATE_ATTEMPTS_MAX => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),
         }

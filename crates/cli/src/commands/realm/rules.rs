@@ -60,7 +60,8 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
     rules
 }
 
-/// A collection's rules in the JSON form of protobuf, so that [`config_with_rule`] can parse them.
+/// A collection's rules in the JSON form of protobuf, so that [`config_with_only_rule`] can parse
+/// them.
 fn collection_to_json(collection: &v1::Collection) -> Value {
     let names =
         |roles: &mut dyn Iterator<Item = v1::Role>| roles.map(|role| role.as_str_name()).collect::<Vec<_>>();
@@ -112,7 +113,7 @@ fn share_to_json(share: v1::Share) -> Value {
 }
 
 /// A realm configuration with only this rule set. `value` is in the JSON form of protobuf.
-fn config_with_rule(rule: &str, value: &Value) -> Option<v1::RealmConfig> {
+fn config_with_only_rule(rule: &str, value: &Value) -> Option<v1::RealmConfig> {
     holdfast_wire::json::to_message(&json!({ rule: value }))
 }
 
@@ -217,7 +218,7 @@ pub(crate) fn build_update(differences: &[RuleDifference]) -> Result<(v1::RealmC
                 config.passkey_counter_may_reset = there.as_bool().ok_or_else(wrong)?
             }
             "collections" | "share" | "caller_shares" | "purposes" => {
-                let encoded = config_with_rule(rule, there).ok_or_else(wrong)?.encode_to_vec();
+                let encoded = config_with_only_rule(rule, there).ok_or_else(wrong)?.encode_to_vec();
                 config.merge(&encoded[..]).map_err(|_| wrong())?;
             }
             _ => continue,

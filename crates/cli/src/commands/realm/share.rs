@@ -47,7 +47,7 @@ impl Share {
         let config = realm.await?.config.unwrap_or_default();
         let rules = rules::to_json(&config);
         let document = json!({ "share": rules["share"], "caller_shares": rules["caller_shares"] });
-        output::result(global.output, &document, || match show::quotas_text(&config) {
+        output::print_result(global.output, &document, || match show::quotas_text(&config) {
             text if text.is_empty() => "the realm has no limits".to_owned(),
             text => text,
         })

@@ -5,7 +5,7 @@ use holdfast_formats::json::time_text;
 use serde_json::json;
 
 use super::rules;
-use crate::terminal::args::{Global, token_text};
+use crate::terminal::args::{Global, consistency_token_text};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -21,10 +21,10 @@ pub(super) fn print_realm(
     let unverified = rules::unverified_policy_name(&config);
     let document = json!({
         "realm": to_json(&realm),
-        "consistency_token": token_text(token),
+        "consistency_token": consistency_token_text(token),
         "validate_only": validate_only,
     });
-    output::result(global.output, &document, || {
+    output::print_result(global.output, &document, || {
         let fields = [
             ("name", realm.name.clone()),
             ("etag", realm.etag.clone()),
@@ -63,7 +63,7 @@ pub(super) fn print_realm(
                     .join("\n"),
             ),
         ];
-        let mut text = output::fields(&[&fields[..], &usage_fields(&realm, &config)].concat());
+        let mut text = output::format_fields(&[&fields[..], &usage_fields(&realm, &config)].concat());
         if validate_only {
             text.push_str("nothing was changed (--validate-only)");
         }

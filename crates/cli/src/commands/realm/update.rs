@@ -12,7 +12,7 @@ use crate::terminal::exit::Failure;
 
 /// `--quarantine` and `--deletion-grace` cause a warning below this duration. It may be a typo,
 /// such as `30` instead of `30d`.
-const SHORT_PERIOD_THRESHOLD: Duration = Duration::from_secs(86_400);
+const SHORT_PERIOD_WARNING_THRESHOLD: Duration = Duration::from_secs(86_400);
 
 /// Change rules of the realm.
 ///
@@ -159,10 +159,10 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         realm: Some(realm),
         update_mask: Some(prost_types::FieldMask { paths }),
         etag,
-        context: update.why.context(),
+        context: update.why.request_context(),
         validate_only: update.validate_only,
     };
-    let response = client.update_realm(request, &global.call()).await?;
+    let response = client.update_realm(request, &global.call_options()).await?;
     show::print_realm(
         global,
         response.realm,
@@ -171,7 +171,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
     )
     .map_err(|failure| match update.validate_only {
         true => failure,
-        false => failure.after_success("the rules were changed"),
+        false => failure.after_successful_change("the rules were changed"),
     })
 }
 
@@ -222,7 +222,7 @@ fn change_warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
                 "--{option} has no unit, and was read as {text}; for days, write 30d"
             ));
         }
-        if value < SHORT_PERIOD_THRESHOLD && !danger.is_empty() {
+        if value < SHORT_PERIOD_WARNING_THRESHOLD && !danger.is_empty() {
             warnings.push(format!("with --{option} {text}, {danger}"));
         }
     }

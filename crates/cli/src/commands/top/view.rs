@@ -8,7 +8,7 @@ use holdfast_formats::json::time_text;
 use prost_types::{Duration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::terminal::output::{bytes, table};
+use crate::terminal::output::{format_bytes, format_table};
 
 /// Maximum number of slow requests in the text.
 const SLOW_REQUESTS_MAX: usize = 10;
@@ -93,7 +93,7 @@ fn nodes_table(overview: &v1::GetOverviewResponse) -> String {
             known.map_or("-".to_owned(), |one| one.lag_entries.to_string()),
             sum(|method| method.calls_per_second),
             sum(|method| method.failures_per_second),
-            bytes(disk.free_bytes),
+            format_bytes(disk.free_bytes),
             status.version.clone(),
             addresses.client,
         ]
@@ -109,7 +109,7 @@ fn nodes_table(overview: &v1::GetOverviewResponse) -> String {
         "VERSION",
         "CLIENT",
     ];
-    let mut text = table(&head, overview.nodes.iter().map(row).collect());
+    let mut text = format_table(&head, overview.nodes.iter().map(row).collect());
     for node in overview.nodes.iter().filter(|node| !node.error.is_empty()) {
         text.push_str(&format!("\nnode {}: {}", node.node_id, node.error));
     }
@@ -151,7 +151,7 @@ fn callers_table(overview: &v1::GetOverviewResponse) -> Option<String> {
             ]
         });
     (!all.is_empty()).then(|| {
-        table(
+        format_table(
             &["BUSIEST CALLERS", "WRITES/S", "REFUSED/S", "WRITES", ""],
             rows.collect(),
         )
@@ -191,7 +191,7 @@ fn methods_table(overview: &v1::GetOverviewResponse) -> Option<String> {
     };
     let rows: Vec<Vec<String>> = busiest.iter().map(row).collect();
     let head = ["METHOD", "REQUESTS/S", "FAILURES/S", "MEDIAN", "99 %"];
-    (!rows.is_empty()).then(|| table(&head, rows))
+    (!rows.is_empty()).then(|| format_table(&head, rows))
 }
 
 fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
@@ -210,7 +210,7 @@ fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
         (!shown.is_empty()).then(|| vec![node.node_id.to_string(), shown.join(", ")])
     };
     let rows: Vec<Vec<String>> = overview.nodes.iter().filter_map(row).collect();
-    (!rows.is_empty()).then(|| table(&["NODE", "IN PROGRESS OR WAITING"], rows))
+    (!rows.is_empty()).then(|| format_table(&["NODE", "IN PROGRESS OR WAITING"], rows))
 }
 
 /// The newest point in time that the log archive covers. The node that writes the archive reports
@@ -250,7 +250,7 @@ fn slow_requests_table(overview: &v1::GetOverviewResponse) -> Option<String> {
         "STAGES",
         "TRACE",
     ];
-    (!rows.is_empty()).then(|| table(&head, rows))
+    (!rows.is_empty()).then(|| format_table(&head, rows))
 }
 
 /// The processing stages of a request that took at least a millisecond, longest first.
@@ -292,7 +292,7 @@ fn backup_line(overview: &v1::GetOverviewResponse) -> String {
         "newest backup: {}, {} old, {}",
         backup.name,
         duration_text(age_ms as f64 / 1_000.0),
-        bytes(backup.size_bytes)
+        format_bytes(backup.size_bytes)
     )
 }
 

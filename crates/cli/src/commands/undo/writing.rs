@@ -38,7 +38,7 @@ impl WriteArgs {
     /// Creates the writer. Its changes always have an actor, so that `undo --by-actor` can revert
     /// them.
     pub(crate) fn build_writer(&self, global: &Global, default_actor: &str) -> Result<Writer, Failure> {
-        let mut context = self.why.context().unwrap_or_default();
+        let mut context = self.why.request_context().unwrap_or_default();
         if context.actor.is_empty() {
             default_actor.clone_into(&mut context.actor);
         }
@@ -80,7 +80,7 @@ impl WriteArgs {
             0_u64,
         );
         let (mut ended, mut open) = (0, Vec::new());
-        while let Some(edits) = next_round().await.map_err(|error| self.partial_failure(error))? {
+        while let Some(edits) = next_round().await.map_err(|error| self.failure_after_partial_undo(error))? {
             for edit in &edits {
                 let fields_before = fields;
                 for change in &edit.changes {
@@ -104,12 +104,12 @@ impl WriteArgs {
         bar.finish_and_clear();
         unseen
             .iter()
-            .try_for_each(|name| print_no_feed_conflict(global, name))?;
+            .try_for_each(|name| print_conflict_for_missing_feed(global, name))?;
         let mut summary = json!({ "matched": matched, "accounts": changed, "fields": fields, "conflicts": conflicts, "applied": self.apply });
         if let Some(reach) = reach {
-            summary["sessions"] = self.report_sessions(global, reach, ended, &open)?;
+            summary["sessions"] = self.report_ended_sessions(global, reach, ended, &open)?;
         }
-        output::result(global.output, &summary, || {
+        output::print_result(global.output, &summary, || {
             let matched = counted(matched, "account matches", "accounts match");
             let what = format!(
                 "{} of {}",
@@ -128,14 +128,14 @@ impl WriteArgs {
     fn print_sessions_ended(&self, global: &Global, account: &str) -> Result<(), Failure> {
         let outcome = if self.apply { "changed" } else { "planned" };
         let line = json!({ "field": "sessions", "from": null, "to": null, "account_id": account, "outcome": outcome });
-        output::result(global.output, &line, || {
+        output::print_result(global.output, &line, || {
             format!("{outcome:<8}  {account}  sessions end")
         })
     }
 
     /// Prints which sessions an undo ends, and returns that as JSON. `open` has the IDs of the
     /// accounts that an attacker may still be able to log in to.
-    fn report_sessions(
+    fn report_ended_sessions(
         &self,
         global: &Global,
         reach: &SessionStampScope,
@@ -172,7 +172,7 @@ impl WriteArgs {
              break-in, run `{ending_all}`"
         ));
         if global.output != Format::Json {
-            output::line(&lines.join("\n"))?;
+            output::print_line(&lines.join("\n"))?;
         }
         let mut document = whose.collections_json(reach);
         document["accounts"] = ended.into();
@@ -183,7 +183,7 @@ impl WriteArgs {
 
     /// Converts an error during the run. Earlier rounds may have changed accounts, so the failure
     /// must not claim that nothing has changed.
-    fn partial_failure(&self, error: Error) -> Failure {
+    fn failure_after_partial_undo(&self, error: Error) -> Failure {
         let mut failure = Failure::from(error);
         if !self.apply {
             return failure;
@@ -242,14 +242,14 @@ fn identifier_values(identifiers: &Value) -> Value {
 
 /// Prints the conflict for a collection without a change feed. It may concern any account, so its
 /// account ID is `*`, which no account has.
-fn print_no_feed_conflict(global: &Global, collection: &str) -> Result<(), Failure> {
+fn print_conflict_for_missing_feed(global: &Global, collection: &str) -> Result<(), Failure> {
     let field = format!("items.{collection}");
     let message = "the collection had no feed, so the job's changes in it cannot be found";
     let line = json!({
         "field": field, "from": null, "to": null, "conflict": "NO_FEED", "message": message,
         "account_id": "*", "outcome": "conflict",
     });
-    output::result(global.output, &line, || {
+    output::print_result(global.output, &line, || {
         format!("conflict  *  {field} ({message})")
     })
 }
@@ -268,7 +268,7 @@ fn print_change(global: &Global, account: &str, change: &Change) -> Result<(), F
     };
     line["account_id"] = json!(account);
     line["outcome"] = json!(outcome);
-    output::result(global.output, &line, || {
+    output::print_result(global.output, &line, || {
         format!("{outcome:<8}  {account}  {text}")
     })
 }

@@ -115,7 +115,7 @@ pub(crate) fn collect_unique_pairs(
 }
 
 /// Encodes a consistency token as Base64, the form in which commands print and read it.
-pub(crate) fn token_text(token: &[u8]) -> String {
+pub(crate) fn consistency_token_text(token: &[u8]) -> String {
     STANDARD.encode(token)
 }
 

@@ -13,7 +13,7 @@ impl From<ClientError> for Failure {
         // The client library reports an unknown outcome for any request ID passed to it, because an
         // earlier call may have used that ID. If this command has just generated the ID, there was
         // no earlier call, so the outcome is known.
-        if error.request_id.as_deref().is_some_and(sent::was_generated_here) && error.had_no_effect() {
+        if error.request_id.as_deref().is_some_and(sent::was_generated_by_this_process) && error.had_no_effect() {
             error.outcome = Outcome::NotApplied;
         }
         let clock = clock_skew_hint(&error);
@@ -77,7 +77,7 @@ impl From<ClientError> for Failure {
 
 /// A request ID up to this age is assumed to have been generated for the failed call, not reused
 /// from an earlier one.
-const FRESH_ID_AGE_MS_MAX: u64 = 120_000;
+const NEW_REQUEST_ID_AGE_MS_MAX: u64 = 120_000;
 
 /// A hint about clock skew, if the cluster considers a newly generated request ID too old or too
 /// new. The ID contains the time of this machine's clock.
@@ -89,7 +89,7 @@ fn clock_skew_hint(error: &ClientError) -> Option<String> {
     }
     let birth_ms = RequestId::parse(error.request_id.as_deref()?).ok()?.birth().0;
     let now = jiff::Timestamp::now();
-    if u64::try_from(now.as_millisecond()).ok()?.abs_diff(birth_ms) > FRESH_ID_AGE_MS_MAX {
+    if u64::try_from(now.as_millisecond()).ok()?.abs_diff(birth_ms) > NEW_REQUEST_ID_AGE_MS_MAX {
         return None;
     }
     let fact = |key: &str| error.metadata.get(key)?.parse::<u64>().ok();

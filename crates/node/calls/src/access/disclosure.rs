@@ -113,7 +113,7 @@ impl DisclosurePolicy {
             let taken = calls
                 .audit
                 .allowances
-                .take(quota_holder(call), names, limit.0, Instant::now());
+                .take(quota_caller_name(call), names, limit.0, Instant::now());
             taken.map_err(|left| quota_exceeded(call, limit, left))?;
         }
         audit::record_disclosure(calls, call, method, names, self.by_name);
@@ -122,12 +122,12 @@ impl DisclosurePolicy {
 
     /// Reserves room for one account in the caller's daily disclosure limit, or refuses the write.
     /// This runs before the write, because the response to a completed write cannot be withheld.
-    pub fn reserve_for_write(self, calls: &Calls, call: &Call) -> Result<Option<Reservation>, Failure> {
+    pub fn reserve_quota_for_write(self, calls: &Calls, call: &Call) -> Result<Option<Reservation>, Failure> {
         let Some(limit) = self.limit else { return Ok(None) };
         let left = calls
             .audit
             .allowances
-            .reserve(quota_holder(call), limit.0, Instant::now());
+            .reserve(quota_caller_name(call), limit.0, Instant::now());
         left.map(Some)
             .map_err(|left| quota_exceeded(call, limit, left).into())
     }
@@ -138,7 +138,7 @@ impl DisclosurePolicy {
             calls
                 .audit
                 .allowances
-                .count_accounts(quota_holder(call), accounts, Instant::now());
+                .count_accounts(quota_caller_name(call), accounts, Instant::now());
         }
         audit::record_disclosure(calls, call, method, accounts, self.by_name);
     }
@@ -146,7 +146,7 @@ impl DisclosurePolicy {
 
 /// The caller name whose daily limit of accounts a call counts against. Unauthenticated callers
 /// share one limit, because they can choose any name.
-fn quota_holder(call: &Call) -> &str {
+fn quota_caller_name(call: &Call) -> &str {
     match call.caller.as_str() {
         name if !is_verified_name(name) => OTHER_CALLERS,
         name => name,

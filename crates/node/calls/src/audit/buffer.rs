@@ -77,7 +77,7 @@ impl RecordBuffer {
     }
 
     /// Whether so many records are buffered that they should be flushed now.
-    pub(super) fn is_filling_up(&self) -> bool {
+    pub(super) fn needs_early_flush(&self) -> bool {
         self.parts.len() > BATCHES_MAX / 4
     }
 

@@ -21,7 +21,7 @@ const LATENESS_MARGIN: Duration = Duration::from_secs(30);
 const ALARM_DELAY: Duration = Duration::from_secs(30);
 
 /// Records whether the archive is late. Called every second.
-pub(super) fn track_lateness(backups: &Backups, interval: Duration) {
+pub(super) fn track_archive_lateness(backups: &Backups, interval: Duration) {
     let is_late = backups
         .backlog_age()
         .is_some_and(|age| age > interval + LATENESS_MARGIN);
@@ -30,13 +30,13 @@ pub(super) fn track_lateness(backups: &Backups, interval: Duration) {
 }
 
 /// Records whether the archived log waits for a full backup, without which it cannot be restored.
-pub(super) fn track_restorability(backups: &Backups, needs_backup: bool) {
+pub(super) fn track_need_for_full_backup(backups: &Backups, needs_backup: bool) {
     let since = &mut backups.archive.lock().unrestorable_since;
     *since = needs_backup.then(|| since.unwrap_or_else(Instant::now));
 }
 
 /// The alarm about backups.
-pub fn condition(backups: &Backups) -> Option<Condition> {
+pub fn alarm_condition(backups: &Backups) -> Option<Condition> {
     let state = backups.archive.lock();
     let mut found = Vec::new();
     if state

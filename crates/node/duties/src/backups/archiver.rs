@@ -22,7 +22,7 @@ use crate::backups::Backups;
 const LOG_FILE_BYTES: usize = 32 << 20;
 /// If this node's log lacks the next entry to archive, the node waits this many archiving intervals
 /// for another node to archive that entry. Then it leaves a gap in the archive.
-const INTERVALS_BEFORE_A_GAP: u32 = 10;
+const INTERVALS_BEFORE_SKIPPING_ENTRIES: u32 = 10;
 /// The pause between two checks of the log archive while a new file is due, but no node has written
 /// it.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
@@ -47,7 +47,7 @@ pub async fn archive_log(backups: Arc<Backups>) {
         archiver.track_voters();
         if archiver.is_poll_due() {
             let polled = archiver.poll_archive().await;
-            backups.archive.note_log_problem(polled.err());
+            backups.archive.record_archiving_problem(polled.err());
         }
         tokio::time::sleep(LOG_CLOCK_TICK).await;
     }
@@ -68,7 +68,7 @@ pub(crate) async fn archive_final_log(backups: &Backups, place: &Place) -> Resul
         (archiver.is_same_history, archiver.end) = (state.end.is_some(), state.end.clone());
     }
     let applied = backups.shard.group.applied_index();
-    if archiver.has_entry(applied).await? {
+    if archiver.is_entry_archived(applied).await? {
         return Ok(());
     }
     let mut continued = Ok(());
@@ -77,7 +77,7 @@ pub(crate) async fn archive_final_log(backups: &Backups, place: &Place) -> Resul
     }
     // A bucket with object lock refuses the write if another node has just stored the same file. So
     // ignore an error if the entry is archived.
-    match archiver.has_entry(applied).await? {
+    match archiver.is_entry_archived(applied).await? {
         true => Ok(()),
         false => continued.and(Err(Problem::NotCaughtUp)),
     }
@@ -134,7 +134,7 @@ impl<'c> Archiver<'c> {
     }
 
     /// Whether any node has archived this entry.
-    async fn has_entry(&self, index: u64) -> Result<bool, BackupError> {
+    async fn is_entry_archived(&self, index: u64) -> Result<bool, BackupError> {
         let newest = self.archive.newest(self.end.as_ref(), index).await?;
         Ok(newest.is_some_and(|end| end.last >= index))
     }
@@ -142,7 +142,7 @@ impl<'c> Archiver<'c> {
     /// Waits for the leader to create the erasure ledger in the backup location. If a restore finds
     /// the location reserved for this cluster but without a ledger, it assumes that the ledger is
     /// lost.
-    async fn await_ledger(&self, at_most: Duration) {
+    async fn wait_for_erasure_ledger(&self, at_most: Duration) {
         let (shard, began) = (&self.backups.shard, Instant::now());
         let is_awaited = || {
             shard
@@ -225,15 +225,15 @@ impl<'c> Archiver<'c> {
         }
         let applied = self.backups.shard.group.applied_index();
         let end = self.archive.newest(self.end.as_ref(), applied).await?;
-        self.backups.archive.note_newest_file(end.as_ref());
+        self.backups.archive.record_newest_archive_file(end.as_ref());
         if let Some(end) = end.as_ref().filter(|_| !self.is_same_history)
-            && !self.compare_last_entry(end, is_reserved).await?
+            && !self.verify_last_archived_entry(end, is_reserved).await?
         {
             return Ok(false);
         }
         self.is_same_history = true;
         if !is_reserved {
-            self.await_ledger(first_ledger).await;
+            self.wait_for_erasure_ledger(first_ledger).await;
             self.backups.shard.reserve_location(&self.place).await?;
         }
         let is_new = end != self.end;
@@ -243,15 +243,15 @@ impl<'c> Archiver<'c> {
             self.stalled += stalled_updated.map_or(Duration::ZERO, |time| time.elapsed());
         }
         self.stalled_updated = Some(Instant::now());
-        self.note_archive_end();
-        self.check_key(is_new).await?;
+        self.record_archive_end();
+        self.check_encryption_key(is_new).await?;
         Ok(true)
     }
 
     /// Checks that the last archived entry is the one in this node's log. Equal Raft terms do not
     /// prove that, because the log of another cluster has the same term numbers. `false`: this node
     /// cannot tell yet.
-    async fn compare_last_entry(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
+    async fn verify_last_archived_entry(&self, end: &LogFile, is_reserved: bool) -> Result<bool, Problem> {
         let group = &self.backups.shard.group;
         if group.applied_index() < end.last {
             if group
@@ -307,7 +307,7 @@ impl<'c> Archiver<'c> {
     /// Checks that this node has the encryption key needed to continue the log archive, even if
     /// another node is writing it now. `is_new` is set if the newest archive file was written since
     /// the previous check.
-    async fn check_key(&mut self, is_new: bool) -> Result<(), Problem> {
+    async fn check_encryption_key(&mut self, is_new: bool) -> Result<(), Problem> {
         let key = current_key(self.section)?;
         let encryption = match self.end.as_ref().filter(|_| !self.is_mine) {
             None => None,
@@ -333,17 +333,17 @@ impl<'c> Archiver<'c> {
         Ok(())
     }
 
-    fn note_archive_end(&self) {
+    fn record_archive_end(&self) {
         if let Some(end) = &self.end {
             self.log.set_archived(end.last);
-            self.backups.archive.note_archived(end, self.is_mine);
+            self.backups.archive.record_archived_through(end, self.is_mine);
         }
     }
 
     /// Archives what this node has applied since the end of the archive.
     async fn continue_archive(&mut self, mut pace: RateLimiter) -> Result<(), Problem> {
         let (applied, state) = self.backups.shard.group.applied();
-        self.backups.archive.note_digest(applied, state.digest);
+        self.backups.archive.remember_state_digest(applied, state.digest);
         while !self.backups.node.fatal.has_failed() {
             let next = self.end.as_ref().map_or(0, |end| end.last + 1);
             let Some(mut part) = self.log.read(next, LOG_FILE_BYTES).await? else {
@@ -357,7 +357,7 @@ impl<'c> Archiver<'c> {
                 part.end_at(index.saturating_sub(1).max(part.first()));
             }
             let has_more = part.bytes() >= LOG_FILE_BYTES || clock_setting.is_some();
-            let digest = self.backups.archive.last_digest(part.first(), part.last().index);
+            let digest = self.backups.archive.last_state_digest_between(part.first(), part.last().index);
             match digest {
                 // The file ends at the last entry whose digest is known. A restore compares the
                 // restored state with that digest.
@@ -371,7 +371,7 @@ impl<'c> Archiver<'c> {
             self.store_log_part(&part, digest.map(|(_, digest)| digest))
                 .await?;
             crash_point!("backup.log-stored").await;
-            self.note_archive_end();
+            self.record_archive_end();
             pace.copied(part.bytes()).await;
             if !has_more {
                 break;
@@ -384,7 +384,7 @@ impl<'c> Archiver<'c> {
     fn check_continuity(&self, part: &LogPart, next: u64) -> Result<(), Problem> {
         let Some(end) = &self.end else { return Ok(()) };
         if part.first() > next {
-            if self.stalled < self.interval() * INTERVALS_BEFORE_A_GAP {
+            if self.stalled < self.interval() * INTERVALS_BEFORE_SKIPPING_ENTRIES {
                 return Err(Problem::Purged(next));
             }
             tracing::error!(

@@ -23,7 +23,7 @@ use holdfast_types::{Family, Millis};
 use tokio::time::Instant;
 
 use super::Problem;
-use super::alarm::track_restorability;
+use super::alarm::track_need_for_full_backup;
 use super::due::Schedule;
 use crate::backups::Backups;
 
@@ -107,11 +107,11 @@ impl<'c> BackupCopier<'c> {
             .await;
         let found = view.ok().flatten().map(|view| self.export(view.into(), true));
         if let Some(Ok((export, source))) = found {
-            let (newest, unfinished) = schedule.newest(self.backup_time()).await?;
+            let (newest, unfinished) = schedule.newest_backups(self.backup_time()).await?;
             let next = schedule
                 .next_backup_after(newest, key, [self.backup_time(); 2])
                 .await?;
-            track_restorability(self.backups, next.is_needed_by_archive());
+            track_need_for_full_backup(self.backups, next.is_needed_by_archive());
             for name in unfinished {
                 let progress = self.place.fail_fast().progress(&name, key).await?;
                 let Some(progress) = progress.filter(|progress| progress.is_of(&source)) else {

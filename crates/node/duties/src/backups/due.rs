@@ -21,7 +21,7 @@ const CONCURRENT_HEADER_READS: usize = 16;
 const EXAMINED_FILES: usize = if cfg!(test) { 2 } else { sizes::EXAMINED_FILES };
 /// A backup whose date is more than this many milliseconds in the future was made while the clocks
 /// were wrong.
-const FUTURE_BACKUP_MS_MAX: u64 = 300_000;
+const FUTURE_DATE_TOLERANCE_MS: u64 = 300_000;
 /// How often all files of the log archive are listed, to find lost ones.
 const FULL_LISTING_INTERVAL: Duration = Duration::from_secs(86_400);
 
@@ -65,7 +65,7 @@ pub(super) struct Schedule<'p> {
     /// An incomplete backup counts as interrupted if its heartbeat has not changed for this long.
     silence: Duration,
     /// The incomplete backup whose heartbeat this node monitors.
-    watched: Option<WatchedBackup>,
+    watched: Option<UnfinishedBackupHeartbeat>,
     log: Option<LogSinceBackup>,
 }
 
@@ -79,7 +79,7 @@ struct LogSinceBackup {
     listed: Option<Instant>,
 }
 
-struct WatchedBackup {
+struct UnfinishedBackupHeartbeat {
     name: String,
     heartbeat: Option<Bytes>,
     /// When this node last saw the backup's heartbeat change, by its own clock.
@@ -104,9 +104,9 @@ impl<'p> Schedule<'p> {
     /// The newest complete backup of the cluster, and the names of the incomplete ones after it,
     /// the newest first. Backups that a wrong clock has dated in the future are skipped, because
     /// they would count as the newest until that date.
-    pub(super) async fn newest(&self, now: Millis) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
+    pub(super) async fn newest_backups(&self, now: Millis) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
         let mut unfinished = Vec::new();
-        let latest = scheduled_backup_name(now.plus(FUTURE_BACKUP_MS_MAX));
+        let latest = scheduled_backup_name(now.plus(FUTURE_DATE_TOLERANCE_MS));
         let names = self.place.scheduled().await?.into_iter().rev();
         for name in names.skip_while(|name| *name > latest) {
             match self.place.manifest(&name).await {
@@ -134,7 +134,7 @@ impl<'p> Schedule<'p> {
         // If this node cannot reach the backup location, the node that is writing a backup may be
         // unable to store heartbeats there, too. So an error below restarts the heartbeat timeout.
         let watched = self.watched.take();
-        let (newest, unfinished) = self.newest(now).await?;
+        let (newest, unfinished) = self.newest_backups(now).await?;
         let next = self.next_backup_after(newest, key, [now, sure]).await?;
         // Older incomplete backups were abandoned when the newest one began.
         if let (NextBackup::Due(why), Some(name)) = (&next, unfinished.into_iter().next())
@@ -148,7 +148,7 @@ impl<'p> Schedule<'p> {
     async fn backup_may_be_running(
         &mut self,
         name: String,
-        watched: Option<WatchedBackup>,
+        watched: Option<UnfinishedBackupHeartbeat>,
         key: Option<&Key>,
     ) -> Result<bool, BackupError> {
         let heartbeat = match self.place.heartbeat(&name).await {
@@ -173,7 +173,7 @@ impl<'p> Schedule<'p> {
                 "a scheduled backup was interrupted, so this node makes another"
             );
         }
-        self.watched = Some(WatchedBackup {
+        self.watched = Some(UnfinishedBackupHeartbeat {
             name,
             heartbeat,
             since,
@@ -199,7 +199,7 @@ impl<'p> Schedule<'p> {
         // before the jump, too.
         let is_recent = |time: Millis| {
             let is_at =
-                |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_BACKUP_MS_MAX);
+                |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_DATE_TOLERANCE_MS);
             times.iter().any(is_at)
         };
         if !shard.time().is_some_and(is_recent) {
@@ -208,13 +208,13 @@ impl<'p> Schedule<'p> {
         if !Encryption::uses_key(newest.encryption.as_ref(), key) {
             return Ok(NextBackup::Due(DueReason::Key));
         }
-        let why = self.examine_log(&newest.name, shard.log_index, key).await?;
+        let why = self.due_reason_from_archived_log(&newest.name, shard.log_index, key).await?;
         Ok(why.map_or_else(|| NextBackup::After(Box::new(newest)), NextBackup::Due))
     }
 
     /// Checks the log that was archived after this backup, whose last entry is `index`. Returns the
     /// reason if that log makes a new full backup necessary.
-    async fn examine_log(
+    async fn due_reason_from_archived_log(
         &mut self,
         backup: &str,
         index: u64,
@@ -422,7 +422,7 @@ mod tests {
         let key = Key::parse(&"1".repeat(64)).unwrap();
         let start = || Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
         let why = async |schedule: &mut Schedule<'_>| {
-            schedule.examine_log("scheduled-1", 1, Some(&key)).await.unwrap()
+            schedule.due_reason_from_archived_log("scheduled-1", 1, Some(&key)).await.unwrap()
         };
         let old = folder
             .path()

@@ -15,10 +15,10 @@ use holdfast_wire::internal::BackupStep;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
-use super::alarm::track_restorability;
+use super::alarm::track_need_for_full_backup;
 use super::copy::BackupCopier;
 use super::due::{DueReason, NextBackup, Schedule};
-use super::{Problem, current_key, full_interval, open_backup_location};
+use super::{Problem, current_key, full_backup_interval, open_backup_location};
 use crate::backups::Backups;
 
 /// The longest interval between two ticks of the backup task, and the delay before the first. At
@@ -52,7 +52,7 @@ pub async fn make_full_backups(backups: Arc<Backups>) {
     // Fail fast: the check for a due backup is retried anyway, and its failure raises the alarm.
     let brief = place.fail_fast();
     let cluster = backups.node.cluster_id().to_string();
-    let interval_ms = full_interval(section).as_secs() * 1_000;
+    let interval_ms = full_backup_interval(section).as_secs() * 1_000;
     let mut maker = BackupMaker {
         backups: &backups,
         section,
@@ -123,7 +123,7 @@ impl BackupMaker<'_> {
         if self.copier.may_resume
             && let Some(made) = self.copier.resume_backup(&mut self.schedule, key).await?
         {
-            self.note_backup(&made, None);
+            self.handle_completed_backup(&made, None);
             record_backup(&self.backups.calls, &made).await;
         }
         if !is_archiver {
@@ -131,7 +131,7 @@ impl BackupMaker<'_> {
         }
         let (now, sure) = (self.backups.shard.steady_now(), self.copier.backup_time());
         let next = self.schedule.next_backup(key, now, sure).await?;
-        track_restorability(self.backups, next.is_needed_by_archive());
+        track_need_for_full_backup(self.backups, next.is_needed_by_archive());
         let (newest, pause) = match next {
             NextBackup::InProgress(_) => return Ok(Duration::ZERO),
             // The node that made this backup may have failed before it recorded the backup in the
@@ -139,7 +139,7 @@ impl BackupMaker<'_> {
             NextBackup::After(newest) => (*newest, CHECK_INTERVAL),
             NextBackup::Due(why) => {
                 let made = self.copier.make_backup(key).await?;
-                self.note_backup(&made, Some(why));
+                self.handle_completed_backup(&made, Some(why));
                 // After a key change, check again at once. The last log file with the old key may
                 // end after this backup's state, and then another backup is due.
                 (
@@ -167,7 +167,7 @@ impl BackupMaker<'_> {
 
     /// Notes that a backup is complete. `why` is the reason that it was due, or `None` for a backup
     /// that was resumed.
-    fn note_backup(&mut self, made: &Manifest, why: Option<DueReason>) {
+    fn handle_completed_backup(&mut self, made: &Manifest, why: Option<DueReason>) {
         reached!("backup.full-complete");
         tracing::info!(
             name = made.name,
@@ -176,7 +176,7 @@ impl BackupMaker<'_> {
             "a scheduled backup is complete"
         );
         self.deleted = None;
-        track_restorability(self.backups, false);
+        track_need_for_full_backup(self.backups, false);
     }
 
     /// Deletes expired backups. Returns the reason if some of them could not be deleted.

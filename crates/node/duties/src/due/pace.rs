@@ -7,13 +7,13 @@
 
 use holdfast_markers::sizes::STEP_ITEMS_MAX;
 
-use super::{CHANGES_PER_ENTRY, URGENT_LOG_ENTRIES_MAX};
+use super::{CHANGES_PER_ENTRY, UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX};
 
 /// For each item that clients write, cleanup must remove up to this many expired items. The value
 /// is above 1 to make up for the pauses between cleanup rounds.
-const REMOVALS_PER_WRITE: usize = 2;
+const REMOVALS_PER_ITEM_WRITTEN: usize = 2;
 /// The most item cleanups in an urgent (unthrottled) step. This bounds the step's memory.
-const CLEANUPS_MAX: usize = URGENT_LOG_ENTRIES_MAX * CHANGES_PER_ENTRY;
+const CLEANUPS_PER_STEP_MAX: usize = UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX * CHANGES_PER_ENTRY;
 /// The cap on the number of items that cleanup must catch up on. It bounds how long clients are
 /// slowed down after cleanup has not run for a long time.
 const CLEANUP_BACKLOG_MAX: usize = 100_000;
@@ -48,16 +48,16 @@ impl CleanupPacer {
     /// with clients' writes. `None`: a throttled step is enough.
     pub(super) fn begin_step(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
-        let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_WRITE));
+        let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_ITEM_WRITTEN));
         self.owed = self.owed.saturating_add(more).min(CLEANUP_BACKLOG_MAX);
         self.entries = more
             .div_ceil(STEP_ITEMS_MAX)
             .min(2 * self.entries)
-            .clamp(1, URGENT_LOG_ENTRIES_MAX);
+            .clamp(1, UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX);
         let cleanups = (self.owed * self.cleanups).div_ceil(self.items);
         // Each step is at most twice as large as the last. Otherwise, after cleanup has not run for
         // a long time, one huge step would block all writes.
-        let most = (2 * self.cleanups).clamp(CHANGES_PER_ENTRY, CLEANUPS_MAX);
+        let most = (2 * self.cleanups).clamp(CHANGES_PER_ENTRY, CLEANUPS_PER_STEP_MAX);
         (self.owed >= CHANGES_PER_ENTRY).then_some(cleanups.min(most))
     }
 
@@ -99,6 +99,6 @@ mod tests {
         // Later steps catch up on the removals that the first steps left undone.
         assert_eq!(step_sizes(200, 1), [64, 128, 256, 512, 1_024, 416].map(Some));
         assert_eq!(step_sizes(200, 100), [64, 4, 4, 4, 4, 4].map(Some));
-        assert_eq!(step_sizes(1 << 40, 0)[5], Some(CLEANUPS_MAX));
+        assert_eq!(step_sizes(1 << 40, 0)[5], Some(CLEANUPS_PER_STEP_MAX));
     }
 }

@@ -16,7 +16,7 @@ use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
 use super::pace::CleanupPacer;
-use super::{CHANGES_PER_ENTRY, TIME_SLICE, URGENT_LOG_ENTRIES_MAX};
+use super::{CHANGES_PER_ENTRY, TIME_SLICE, UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX};
 use crate::runner::{Task, is_temporary};
 use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 
@@ -53,7 +53,7 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         let batches = stream::iter(entries).map(|requests| expire_batch(calls, task, requests));
         budget::run_unthrottled_if(
             urgent.is_some(),
-            batches.buffered(URGENT_LOG_ENTRIES_MAX).try_collect::<()>(),
+            batches.buffered(UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX).try_collect::<()>(),
         )
         .await?;
         pace.end_step(due.len(), due.len());

@@ -26,7 +26,7 @@ use crate::runner::Task;
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The rows for a new cluster's encryption keys. They hold keys only if this node has a root key.
-pub(crate) async fn initial_keys(shard: &Shard) -> Result<Mutation, Failure> {
+pub(crate) async fn initial_keys_mutation(shard: &Shard) -> Result<Mutation, Failure> {
     let (mut stored, mut visit) = (shard.read_applied(keys::read)?, shard.read_applied(visit::read)?);
     let mut mutation = Mutation::default();
     if shard.keys.root().is_ok() {
@@ -164,7 +164,7 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
     if stored.value.proposed.is_empty() && !is_stuck {
         return Ok(());
     }
-    let Some(members) = privacy.poll_members().await else {
+    let Some(members) = privacy.privacy_statuses_if_membership_unchanged().await else {
         return Ok(());
     };
     let able = members.iter().filter(|member| {
@@ -189,7 +189,7 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
             }
         }
     } else if able.len() == members.len() || planted!("keys-used-before-all-have-them") {
-        let switch = activate_proposed(shard, stored)?;
+        let switch = activate_proposed_keys(shard, stored)?;
         privacy.writer.mutate(switch, term).await?;
         reached!("keys.switched");
     }
@@ -197,7 +197,7 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
 }
 
 /// Builds the mutation that makes the proposed data keys the active ones.
-fn activate_proposed(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
+fn activate_proposed_keys(shard: &Shard, mut stored: Record<Keys>) -> Result<Mutation, Failure> {
     let before = stored.value.current();
     let verifier_key = std::mem::take(&mut stored.value.proposed_verifier_key);
     if !verifier_key.is_empty() {

@@ -77,7 +77,7 @@ pub async fn copy_periodically(privacy: Arc<Privacy>) {
             interval.min(RETRY_PAUSE)
         };
         update_alarm(&privacy, result.as_ref().err());
-        if report_repairs(&mut copier) {
+        if log_repaired_entries(&mut copier) {
             // The location's content may have changed since the last check, for example after a
             // late mount.
             examined = None;
@@ -85,7 +85,7 @@ pub async fn copy_periodically(privacy: Arc<Privacy>) {
         let (Some(place), Ok(())) = (&place, result) else {
             continue;
         };
-        if let Err(error) = check_related_clusters(&privacy, place, &stages, &mut predecessors).await {
+        if let Err(error) = check_erasures_of_related_clusters(&privacy, place, &stages, &mut predecessors).await {
             tracing::warn!(%error, "the ledgers of the clusters before this one cannot be checked");
         }
         if config.backup.is_some()
@@ -178,7 +178,7 @@ pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<()
 
 /// Logs the entries of the erasure ledger that the last copy has repaired in the backup location.
 /// Returns whether there were any.
-fn report_repairs(copier: &mut LedgerCopier) -> bool {
+fn log_repaired_entries(copier: &mut LedgerCopier) -> bool {
     let repaired = copier.take_repaired_ranges();
     for (first, last) in &repaired {
         tracing::warn!(
@@ -192,7 +192,7 @@ fn report_repairs(copier: &mut LedgerCopier) -> bool {
 
 /// Raises an alarm if a related cluster, such as the one that this cluster was restored from, has
 /// erased accounts since the restore.
-async fn check_related_clusters(
+async fn check_erasures_of_related_clusters(
     privacy: &Privacy,
     place: &Place,
     stages: &Stages,

@@ -102,7 +102,7 @@ impl Privacy {
     }
 
     /// This node's progress in erasing data and unwrapping encryption keys.
-    pub fn node_progress(&self) -> v1::NodePrivacy {
+    pub fn node_privacy_status(&self) -> v1::NodePrivacy {
         let (pass, keys) = (self.pass.lock().clone(), self.shard.keys.progress());
         v1::NodePrivacy {
             clean_number: self.shard.group.last_compacted_erasure_number(),
@@ -119,7 +119,7 @@ impl Privacy {
     }
 
     /// Each member's progress in erasing data and unwrapping encryption keys, sorted by node ID.
-    pub async fn member_progress(&self) -> Vec<v1::MemberPrivacy> {
+    pub async fn member_privacy_statuses(&self) -> Vec<v1::MemberPrivacy> {
         let others =
             overviews::fetch_from_other_members(&self.shard, Deadline::after(Duration::from_secs(3)), false)
                 .await;
@@ -131,16 +131,17 @@ impl Privacy {
         let own = v1::MemberPrivacy {
             node_id: self.shard.node.id(),
             error: String::new(),
-            privacy: Some(self.node_progress()),
+            privacy: Some(self.node_privacy_status()),
         };
         let mut all: Vec<_> = others.chain([own]).collect();
         all.sort_by_key(|member| member.node_id);
         all
     }
 
-    /// Like [`Self::member_progress`], but `None` if the membership changed while they were asked.
-    async fn poll_members(&self) -> Option<Vec<v1::MemberPrivacy>> {
-        let all = self.member_progress().await;
+    /// Like [`Self::member_privacy_statuses`], but `None` if the membership changed while they were
+    /// asked.
+    async fn privacy_statuses_if_membership_unchanged(&self) -> Option<Vec<v1::MemberPrivacy>> {
+        let all = self.member_privacy_statuses().await;
         let asked = all.iter().map(|member| member.node_id);
         asked.eq(self.shard.group.members().into_keys()).then_some(all)
     }
@@ -158,7 +159,7 @@ impl Privacy {
     }
 
     /// Sets the gauges, and returns the alarms about erasures and keys.
-    pub fn conditions(&self) -> Vec<Condition> {
+    pub fn alarm_conditions(&self) -> Vec<Condition> {
         let mut found = Vec::new();
         let mut raise = |kind, what| {
             found.push(Condition {

@@ -113,14 +113,14 @@ fn next_step(
         Some(UnsavedScanProgress::Read(progress, steps)) => (progress, steps),
         Some(UnsavedScanProgress::Changed(progress)) => {
             row.value = progress;
-            return Ok(Some(ScanStep::write(guarded_mutation(&row, &realm))));
+            return Ok(Some(ScanStep::write(scan_progress_mutation(&row, &realm))));
         }
     };
     let (rules, day) = (&realm.value.config.retention, safe_time.0 / DAY_MS);
     // Release 0.3.0 does not know the `is_behind` flag, so it is stored only once all members do.
     let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
-        let is_stopped = is_at_limit(rules, &progress) && (progress.is_behind || !has_backlog);
+        let is_stopped = is_at_daily_limit(rules, &progress) && (progress.is_behind || !has_backlog);
         if is_stopped || progress.last_account.is_empty() {
             return Ok(None);
         }
@@ -128,7 +128,7 @@ fn next_step(
         begin_scan(&mut progress, day, realm.value.revision);
     }
     let before = progress.last_account.clone();
-    let chosen = choose_changes(
+    let chosen = choose_retention_changes(
         &RowView::new(input.view.clone(), realm.clone()),
         safe_time,
         &mut progress,
@@ -155,7 +155,7 @@ fn next_step(
         item_cleanup::internal_request(number, &account, Operation::Privacy(change), "")
     };
     Ok(Some(ScanStep {
-        mutation: guarded_mutation(&row, &realm),
+        mutation: scan_progress_mutation(&row, &realm),
         requests: chosen.into_iter().map(request).collect(),
         counter: Some(RETENTION_CHANGES_TOTAL),
         ratio: Some(ratio),
@@ -183,14 +183,14 @@ fn rewind_scan(progress: &mut Retaining, position: String) {
     progress.last_account = position;
 }
 
-fn guarded_mutation(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutation {
+fn scan_progress_mutation(row: &Record<Retaining>, realm: &Versioned<Realm>) -> Mutation {
     let mut mutation = row.mutation();
     mutation.guards.push(schema::realm::guard(realm));
     mutation
 }
 
 /// Whether the daily limits of the retention rules allow no more changes today.
-fn is_at_limit(rules: &Retention, progress: &Retaining) -> bool {
+fn is_at_daily_limit(rules: &Retention, progress: &Retaining) -> bool {
     let has_room = progress.changed < rules.accounts_per_day_max;
     let may_remove = match rules.attribute_removals_per_day_max {
         0 => has_room,
@@ -201,7 +201,7 @@ fn is_at_limit(rules: &Retention, progress: &Retaining) -> bool {
 }
 
 /// Counts an account change against its daily limit, unless the limit is reached.
-fn count_change(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
+fn try_count_against_daily_limit(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
     let (used, limit) = match (change, rules.attribute_removals_per_day_max) {
         (accounts::Privacy::ExpireAttributes, limit @ 1..) => (&mut progress.attribute_removals, limit),
         _ => (&mut progress.changed, rules.accounts_per_day_max),
@@ -213,7 +213,7 @@ fn count_change(rules: &Retention, progress: &mut Retaining, change: &accounts::
 }
 
 /// Chooses and counts the changes of the next step.
-fn choose_changes(
+fn choose_retention_changes(
     rows: &RowView,
     safe_time: Millis,
     progress: &mut Retaining,
@@ -224,7 +224,7 @@ fn choose_changes(
     for (examined, account) in (1..).zip(all) {
         let account = account?;
         if let Some(expired) = accounts::expired(rows, rules, &account, safe_time)? {
-            if is_at_limit(rules, progress) {
+            if is_at_daily_limit(rules, progress) {
                 progress.is_behind = true;
                 return Ok(chosen);
             }
@@ -238,7 +238,7 @@ fn choose_changes(
             let change = due
                 .into_iter()
                 .flatten()
-                .find(|change| count_change(rules, progress, change));
+                .find(|change| try_count_against_daily_limit(rules, progress, change));
             chosen.extend(change.map(|change| (account.value.id.clone(), change)));
         }
         account.value.id.as_str().clone_into(&mut progress.last_account);

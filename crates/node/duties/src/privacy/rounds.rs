@@ -19,7 +19,7 @@ use crate::runner::{ScanStep, Task};
 
 /// The most requests for an erasure compaction that are remembered while backups may still hold the
 /// erased data.
-const COMPACTION_ORDERS_MAX: usize = 400;
+const REMEMBERED_COMPACTIONS_MAX: usize = 400;
 
 /// If an erasure compaction is due, removes what is left of the erased data from the state, and
 /// then tells the members to run that compaction.
@@ -73,7 +73,7 @@ pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> 
             stages.orders.retain(|earlier| earlier.number >= stages.settled);
             // If too many compaction requests are stored, drop one. The erasures that it covered
             // are then reported as final only when those of the new request are.
-            if stages.orders.len() >= COMPACTION_ORDERS_MAX {
+            if stages.orders.len() >= REMEMBERED_COMPACTIONS_MAX {
                 stages.orders.pop();
             }
             stages.orders.push(order);
@@ -97,7 +97,7 @@ pub async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
         privacy.set_erasure_blocker(Stage::Clean, None);
         return Ok(());
     }
-    let Some(mut members) = privacy.poll_members().await else {
+    let Some(mut members) = privacy.privacy_statuses_if_membership_unchanged().await else {
         return Ok(());
     };
     members.retain(|member| member.privacy.is_some() || !planted!("absent-member-counts-as-clean"));

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::is_temporary;
 
 /// A task counts as stuck if it keeps failing for this long, without a successful round.
-const FAILURE_TIMEOUT: Duration = Duration::from_secs(300);
+const FAILING_TIME_UNTIL_STUCK: Duration = Duration::from_secs(300);
 /// A task is also stuck if a round takes no step for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// A task's status shows temporary errors only once they have lasted this long, because each node
@@ -71,7 +71,7 @@ impl TaskReport {
         self.round.ratio = ratio.or(self.round.ratio);
         // One successful step does not mark the task as healthy again, because each round may
         // restart, take some steps, and fail at the same row.
-        self.failing.take_if(|(_, last)| last.elapsed() > FAILURE_TIMEOUT);
+        self.failing.take_if(|(_, last)| last.elapsed() > FAILING_TIME_UNTIL_STUCK);
     }
 
     pub(super) fn fail(&mut self, failure: Failure, time: Millis) {
@@ -116,7 +116,7 @@ impl TaskReport {
             return Some(format!("{name} has taken no step for half an hour"));
         }
         let ((first, last), (why, _)) = (self.failing?, self.last_error.as_ref()?);
-        (last - first >= FAILURE_TIMEOUT).then(|| format!("{name} keeps failing: {why}"))
+        (last - first >= FAILING_TIME_UNTIL_STUCK).then(|| format!("{name} keeps failing: {why}"))
     }
 
     pub(super) fn set_gauges(&self) {

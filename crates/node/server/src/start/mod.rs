@@ -224,14 +224,14 @@ impl NodeHandle {
 
     /// Installs the function with which operators change the log level of the process. The function
     /// gets a level as in the setting `log.level`, and returns an error if it cannot use it.
-    pub fn change_log_level_with(&self, change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
+    pub fn install_log_level_setter(&self, change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
         self.observer.log_level.install_setter(Box::new(change));
     }
 
     /// Tells the node that it was rebuilt because its data was damaged, and which IDs it had
     /// before, oldest first. The leader then gives it the vote of its former ID. Only the first
     /// call has an effect.
-    pub fn was_rebuilt(&self, former_ids: Vec<NodeId>) {
+    pub fn mark_as_rebuilt(&self, former_ids: Vec<NodeId>) {
         self.observer.members.rebuilding.set_former_ids(former_ids);
     }
 

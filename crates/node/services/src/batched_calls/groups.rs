@@ -31,7 +31,7 @@ struct GroupKey {
     exported: Option<usize>,
 }
 
-struct Group<M> {
+struct PointReadGroup<M> {
     common: GroupKey,
     /// The shortest and the longest timeout.
     timeouts: (Duration, Duration),
@@ -41,12 +41,12 @@ struct Group<M> {
 }
 
 /// Groups and starts these calls of one method.
-pub(super) fn start_groups<'b, M: PointRead + prost::Name>(
+pub(super) fn start_point_read_groups<'b, M: PointRead + prost::Name>(
     batch: &'b Batch,
     calls: Vec<QueuedCall>,
     running: &RunningCalls<'b>,
 ) {
-    let mut groups: Vec<Group<M>> = Vec::new();
+    let mut groups: Vec<PointReadGroup<M>> = Vec::new();
     // Most batches have one group, which then needs no reallocation.
     let mut capacity = calls.len();
     for call in calls {
@@ -61,7 +61,7 @@ pub(super) fn start_groups<'b, M: PointRead + prost::Name>(
         };
         let at = groups.iter().position(|one| one.accepts(&common, call.timeout));
         let at = at.unwrap_or_else(|| {
-            groups.push(Group::new(common, call.timeout, std::mem::take(&mut capacity)));
+            groups.push(PointReadGroup::new(common, call.timeout, std::mem::take(&mut capacity)));
             groups.len() - 1
         });
         let group = &mut groups[at];
@@ -75,9 +75,9 @@ pub(super) fn start_groups<'b, M: PointRead + prost::Name>(
     }
 }
 
-impl<M: PointRead> Group<M> {
+impl<M: PointRead> PointReadGroup<M> {
     fn new(common: GroupKey, timeout: Duration, capacity: usize) -> Self {
-        Group {
+        PointReadGroup {
             common,
             timeouts: (timeout, timeout),
             indexes: Vec::with_capacity(capacity),
@@ -102,7 +102,7 @@ impl<M: PointRead> Group<M> {
             reached!("batch.frame-shared");
         }
         let (timeout, indexes) = (self.timeouts.0, &self.indexes);
-        let mut call = batch.call(M::METHOD, self.traces[0].clone(), timeout);
+        let mut call = batch.call_context(M::METHOD, self.traces[0].clone(), timeout);
         call.realm = self.common.realm;
         let (passed, arrival) = batch
             .wait_for_barrier(needs_barrier(&mut self.messages[0]), call.deadline)
@@ -113,7 +113,7 @@ impl<M: PointRead> Group<M> {
                 indexes[at],
                 answer.map(|response| response.map(ReadyResponse::into_bytes)),
             );
-            batch.outbox.take_yield_flag()
+            batch.outbox.take_should_yield()
         };
         let work = reads::after_barrier(
             passed,

@@ -20,13 +20,13 @@ const SMALL_RESPONSE_BYTES: usize = 4 << 10;
 const MESSAGE_BYTES: usize = 256 << 10;
 
 /// A response message, and the memory reserved for it until the caller has read it.
-type ChargedMessage = (v1::BatchResponse, Vec<MemoryCharge>);
+type ResponseWithMemoryCharge = (v1::BatchResponse, Vec<MemoryCharge>);
 
 pub(super) struct Outbox {
     shard: Arc<Shard>,
     backlog: ResponseBacklog,
     /// The channel is unbounded, but it gets at most one message for each call.
-    sender: mpsc::UnboundedSender<ChargedMessage>,
+    sender: mpsc::UnboundedSender<ResponseWithMemoryCharge>,
     state: Mutex<OutboxState>,
 }
 
@@ -35,7 +35,7 @@ struct OutboxState {
     /// For each unanswered call, the `traceparent` to return. It is empty if the caller supplied
     /// the trace.
     open: Vec<Option<String>>,
-    next: ChargedMessage,
+    next: ResponseWithMemoryCharge,
     /// The size of the next message.
     bytes: usize,
     /// The leader's address, to be sent with the next message.
@@ -50,7 +50,7 @@ impl Outbox {
         shard: Arc<Shard>,
         backlog: ResponseBacklog,
         calls: usize,
-    ) -> (Self, mpsc::UnboundedReceiver<ChargedMessage>) {
+    ) -> (Self, mpsc::UnboundedReceiver<ResponseWithMemoryCharge>) {
         let (sender, messages) = mpsc::unbounded_channel();
         let state = Mutex::new(OutboxState {
             open: vec![Some(String::new()); calls],
@@ -138,7 +138,7 @@ impl Outbox {
     }
 
     /// Whether this task should yield now, because it has sent a full message. Resets the flag.
-    pub(super) fn take_yield_flag(&self) -> bool {
+    pub(super) fn take_should_yield(&self) -> bool {
         std::mem::take(&mut self.state.lock().should_yield)
     }
 }

@@ -66,13 +66,13 @@ pub(crate) trait Query: Send + Sync {
         &self,
         rows: Self::Rows,
         on: &ReadContext<'_>,
-        warm: CacheFootprint<'_>,
+        warm: ReadFootprintFn<'_>,
     ) -> Result<Found<Self::Response>, Failure>;
 }
 
 /// Computes which rows a read depends on, for caching. `None`: do not cache the response, because
 /// rows that were not in the row cache are rarely read.
-pub(crate) type CacheFootprint<'a> = Option<&'a dyn Fn() -> Option<ReadFootprint>>;
+pub(crate) type ReadFootprintFn<'a> = Option<&'a dyn Fn() -> Option<ReadFootprint>>;
 
 /// The response to a point read, and the expiry of its item.
 pub(crate) struct Found<R> {
@@ -126,7 +126,7 @@ pub(crate) struct ReadContext<'a> {
 pub(super) type PendingQueryRead<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
 
 /// The result of trying a read on the rows in memory.
-pub(super) enum FirstAttempt<Q: Query> {
+pub(super) enum InMemoryReadOutcome<Q: Query> {
     Found(Found<Q::Response>),
     Missing(PendingQueryRead<Q>),
 }
@@ -167,16 +167,16 @@ impl<'a> ReadContext<'a> {
             .get_or_init(|| CallFields::new(&self.token, &timestamp(self.check_time())))
     }
 
-    pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<FirstAttempt<Q>, Failure> {
+    pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<InMemoryReadOutcome<Q>, Failure> {
         if let Some(found) = catch_panic(|| query.begin(self))?? {
-            return Ok(FirstAttempt::Found(found));
+            return Ok(InMemoryReadOutcome::Found(found));
         }
         let mut reading = Reading::for_read_request(Q::UNCACHED_ROW_HINT);
         reading.compute(&self.fresh.view, |view| self.read(query, view));
         if reading.has_unfetched_rows() {
-            return Ok(FirstAttempt::Missing(reading));
+            return Ok(InMemoryReadOutcome::Missing(reading));
         }
-        self.finish(query, reading).map(FirstAttempt::Found)
+        self.finish(query, reading).map(InMemoryReadOutcome::Found)
     }
 
     pub(super) fn read<Q: Query>(
@@ -195,7 +195,7 @@ impl<'a> ReadContext<'a> {
         let rows = reading.take().expect("the reading is complete")?;
         let rows = rows.map_err(|error| self.calls.shard.stop_on_unreadable_row(&error))?;
         let footprint = || reading.footprint(&*self.fresh.view);
-        let warm: CacheFootprint<'_> = reading.found_all_rows_in_cache().then_some(&footprint);
+        let warm: ReadFootprintFn<'_> = reading.found_all_rows_in_cache().then_some(&footprint);
         catch_panic(|| query.finish(rows, self, warm))?
     }
 }
@@ -223,8 +223,8 @@ impl<M: PointRead> Read for M {
         loop {
             let on = ReadContext::of(calls, call, &query, feature).await?;
             let found = match on.begin(&query)? {
-                FirstAttempt::Found(found) => found,
-                FirstAttempt::Missing(reading) => {
+                InMemoryReadOutcome::Found(found) => found,
+                InMemoryReadOutcome::Missing(reading) => {
                     let (bytes, mut readings) = (reading.bytes(), [reading]);
                     on.fresh
                         .fetch(&mut readings, bytes, |_, view| on.read(&query, view))

@@ -113,7 +113,7 @@ impl SubjectLookup<'_> {
             let person =
                 self.read_rows(|view| find_final_survivor(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {
-                return self.purged_account(&realm, id, &person).await;
+                return self.purged_account_subject(&realm, id, &person).await;
             }
         }
         for purged in self.purged_realms()?.iter().rev() {
@@ -145,7 +145,7 @@ impl SubjectLookup<'_> {
 
     /// The receipt subject for a purged account. `person` is the account with this ID, or the
     /// account that it was merged into.
-    async fn purged_account(
+    async fn purged_account_subject(
         &self,
         realm: &Arc<Versioned<Realm>>,
         id: &AccountId,

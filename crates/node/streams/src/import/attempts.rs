@@ -35,7 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// How long a job (a group of import items) that was evaluated in advance waits for earlier jobs.
 /// After a longer wait, the job is evaluated again once they finish, so that the caller's roles are
 /// checked again.
-const EARLY_JOB_WAIT_MAX: Duration = Duration::from_secs(1);
+const PRE_EVALUATED_JOB_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Signals when an import job may take effect: once all items before it have their final results.
 pub(super) struct JobTurn(watch::Receiver<bool>);
@@ -116,7 +116,7 @@ impl ItemSender {
             .ok()?;
         let permit = Some(self.permit.clone());
         let too_late = async {
-            if tokio::time::timeout(EARLY_JOB_WAIT_MAX, turn.wait())
+            if tokio::time::timeout(PRE_EVALUATED_JOB_WAIT_MAX, turn.wait())
                 .await
                 .is_ok()
             {
@@ -138,7 +138,7 @@ impl ItemSender {
             let index = next.index;
             let first = match self.send_once(&steps, give_up).await {
                 Ok(first) => first.results,
-                Err(failure) if self.has_expired(index, &failure) => vec![expired_result(index)],
+                Err(failure) if self.is_finished_with_expired_id(index, &failure) => vec![expired_result(index)],
                 Err(failure) if self.is_retryable(&failure, give_up) => {
                     pause_before_retry().await;
                     continue;
@@ -178,7 +178,7 @@ impl ItemSender {
 
     /// Whether an earlier stream of this import finished the item, and the item's request ID has
     /// expired since.
-    pub(super) fn has_expired(&self, index: u64, failure: &Failure) -> bool {
+    pub(super) fn is_finished_with_expired_id(&self, index: u64, failure: &Failure) -> bool {
         index <= self.finished_through && failure.reason() == Reason::RequestIdExpired
     }
 

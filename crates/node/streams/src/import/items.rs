@@ -10,7 +10,7 @@ use holdfast_node_base::budget::yield_cpu;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::mutations::{PreparedRequest, execute_all, requests_of};
+use holdfast_node_calls::mutations::{PreparedRequest, execute_all, prepare_requests};
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::{Answer, Done};
 use holdfast_types::Millis;
@@ -121,7 +121,7 @@ async fn execute_in_one_entry(
             .map(|item| import::item(options, birth, item))
             .collect()
     });
-    let mut requests = requests_of(&calls.writer, converted.await.1, call).await?;
+    let mut requests = prepare_requests(&calls.writer, converted.await.1, call).await?;
     // An item without a final result is retried, so later items must not take effect before it.
     let has_result = |failure: &Failure| matches!(failure, Failure::Local(problem) if is_permanent(problem));
     let unfinished = |request: &PreparedRequest| request.as_ref().is_err_and(|failure| !has_result(failure));
@@ -130,12 +130,12 @@ async fn execute_in_one_entry(
     }
     let answers = execute_all(calls, requests, call, permit, Box::pin(turn)).await?;
     let results = indexes.into_iter().zip(answers);
-    let results = results.map(|(index, answer)| result_of(index, answer.map(|(_, done)| done), options));
+    let results = results.map(|(index, answer)| final_item_result(index, answer.map(|(_, done)| done), options));
     Ok(results.collect())
 }
 
 /// The final result of an item. An error means that the item must be retried.
-pub(super) fn result_of(
+pub(super) fn final_item_result(
     index: u64,
     answer: Answer,
     options: &ImportOptions,
@@ -143,7 +143,7 @@ pub(super) fn result_of(
     match answer {
         Ok(done) => Ok(v1::ImportItemResult {
             index,
-            action: action_of(&done, options.mode).into(),
+            action: import_action_of(&done, options.mode).into(),
             name: accounts::account_name(&options.realm, &done.account.id),
             revision: done.revision,
             credentials_ignored: done.credentials_ignored,
@@ -168,7 +168,7 @@ pub(super) fn result_of(
 
 /// Whether the item created, updated or skipped its account. Results stored by older releases do
 /// not say, so it is then derived from the account's revision and the import mode.
-fn action_of(done: &Done, mode: ImportMode) -> v1::ImportAction {
+fn import_action_of(done: &Done, mode: ImportMode) -> v1::ImportAction {
     match (done.action, mode) {
         (Some(ImportAction::Created), _) => v1::ImportAction::Created,
         (Some(ImportAction::Updated), _) => v1::ImportAction::Updated,

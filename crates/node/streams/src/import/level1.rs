@@ -20,7 +20,7 @@ use holdfast_wire::v1;
 
 use super::Import;
 use super::attempts::{ITEM_RETRY_WINDOW, ItemResults, ItemSender, expired_result, pause_before_retry};
-use super::items::result_of;
+use super::items::final_item_result;
 use crate::Streams;
 
 /// Until the upgrade from release 0.1.0 is finalized, a job's items are executed one at a time.
@@ -74,7 +74,7 @@ impl ItemSender {
         let result = loop {
             match self.send_once(&step, give_up).await {
                 Ok(result) => break result,
-                Err(failure) if self.has_expired(index, &failure) => break expired_result(index),
+                Err(failure) if self.is_finished_with_expired_id(index, &failure) => break expired_result(index),
                 Err(failure) if self.is_retryable(&failure, give_up) => pause_before_retry().await,
                 Err(failure) => {
                     return ItemResults {
@@ -170,5 +170,5 @@ async fn execute_item(
         Ok(mutation) => execute(calls, mutation, call, permit).await.map(|(_, done)| done),
         Err(rejection) => Err(rejection.into()),
     };
-    result_of(index, answer, options)
+    final_item_result(index, answer, options)
 }

@@ -35,7 +35,7 @@ use crate::Streams;
 
 /// Maximum number of stored segments. The oldest are dropped first. Their request IDs expired long
 /// ago, because segments begin at least half a request window apart.
-const SEGMENTS_MAX: usize = 64;
+const STORED_INDEX_SEGMENTS_MAX: usize = 64;
 
 impl ExecuteOnLeader<Streams> for ImportCheckpoint {
     async fn run(
@@ -147,7 +147,7 @@ fn apply_checkpoint(
             from_index,
             birth: now,
         });
-        let surplus = progress.segments.len().saturating_sub(SEGMENTS_MAX);
+        let surplus = progress.segments.len().saturating_sub(STORED_INDEX_SEGMENTS_MAX);
         progress.segments.drain(..surplus);
     }
     progress
@@ -273,7 +273,7 @@ mod tests {
             let moved = checkpoint(round * 10, round * 10 + 5);
             progress = apply_checkpoint(Some(&progress), import, &moved, Millis(round * 600), WINDOW);
         }
-        assert_eq!(progress.segments.len(), SEGMENTS_MAX);
+        assert_eq!(progress.segments.len(), STORED_INDEX_SEGMENTS_MAX);
         assert!(progress.segments.is_sorted_by(|a, b| a.from_index < b.from_index));
     }
 }

@@ -86,7 +86,7 @@ impl Feed {
         let next = log.changes_from(self.position.index, self.position.sequence);
         let found = next.take(ROWS_PER_STEP).collect::<Result<Vec<_>, _>>()?;
         let were_last = found.len() < ROWS_PER_STEP;
-        let accounts = self.accounts_of(&found, &RowView::new(view.clone(), self.realm.clone()))?;
+        let accounts = self.read_accounts_of_changes(&found, &RowView::new(view.clone(), self.realm.clone()))?;
         for row in found {
             if self.is_full() {
                 return Ok(false);
@@ -117,7 +117,7 @@ impl Feed {
 
     /// The current accounts of these changes. Reading them takes most of a step's time, so accounts
     /// that the message does not need are skipped.
-    fn accounts_of(
+    fn read_accounts_of_changes(
         &self,
         changes: &[ChangeRow],
         rows: &RowView,
@@ -125,7 +125,7 @@ impl Feed {
         let needs_all = self.include_accounts || !self.filter.states.is_empty();
         let needed = changes
             .iter()
-            .filter(|change| needs_all || self.depends_on_account(&change.event.value))
+            .filter(|change| needs_all || self.has_parts_hidden_after_purge(&change.event.value))
             .filter(|change| self.is_in_stream(change));
         let ids: BTreeSet<AccountId> = needed.map(|change| change.event.value.account.clone()).collect();
         let ids = Vec::from_iter(ids);
@@ -140,7 +140,7 @@ impl Feed {
     }
 
     /// Whether the change has parts that must be hidden if its account is purged.
-    fn depends_on_account(&self, change: &ChangeEvent) -> bool {
+    fn has_parts_hidden_after_purge(&self, change: &ChangeEvent) -> bool {
         !change.actor.reason.is_empty() || (self.filter.items && !change.items.is_empty())
     }
 
@@ -162,7 +162,7 @@ impl Feed {
 
     /// Whether the initial snapshot includes accounts in every state, even purged and merged ones.
     /// It then overwrites every account in the consumer's copy.
-    pub(super) fn includes_all_states(&self) -> bool {
+    pub(super) fn snapshot_includes_all_account_states(&self) -> bool {
         use AccountState::{Active, Deleted, Merged, PendingDeletion, Suspended};
         let states = [Active, Suspended, PendingDeletion, Deleted, Merged];
         self.include_accounts && states.into_iter().all(|state| self.filter.has_state(state))
@@ -177,7 +177,7 @@ impl Feed {
             event.kind,
             ChangeKind::Purged | ChangeKind::Merged | ChangeKind::MergeUndone
         ) && change.realm == self.realm.value.number
-            && !(self.includes_all_states() && self.is_pending_in_snapshot(&event.account))
+            && !(self.snapshot_includes_all_account_states() && self.is_pending_in_snapshot(&event.account))
     }
 
     /// Whether the stream's initial snapshot has not reached this account yet.
@@ -228,7 +228,7 @@ impl Feed {
         view: &Arc<dyn View>,
     ) -> Result<(), EngineError> {
         if let Some((secrets, account)) = self.secrets.as_ref().zip(account) {
-            change.secrets = Some(secrets.of(view, &account.id)?);
+            change.secrets = Some(secrets.read_secrets(view, &account.id)?);
         }
         if self.include_accounts {
             change.account =
@@ -244,7 +244,7 @@ impl Feed {
     }
 
     /// Removes the keys of items that the caller may not read, by the realm's current rules.
-    fn hide_forbidden_keys(&mut self, shard: &Shard) {
+    fn hide_unreadable_item_keys(&mut self, shard: &Shard) {
         let realm = realms::by_number(shard, &shard.group.view(), self.realm.value.number).ok();
         let may_read = |name: &str| {
             realm.as_ref().is_some_and(|realm| {
@@ -259,7 +259,7 @@ impl Feed {
     /// Takes the next message.
     pub(super) fn take_message(&mut self, shard: &Shard) -> v1::WatchAccountsResponse {
         if self.filter.items {
-            self.hide_forbidden_keys(shard);
+            self.hide_unreadable_item_keys(shard);
         }
         let redactor = HoldRedactor::of(shard, &self.caller, Some(&self.realm.value.id));
         self.changes

@@ -29,7 +29,7 @@ use crate::Streams;
 use crate::outbox::Outbox;
 
 /// The most purges in one message.
-const MESSAGE_PURGES_MAX: usize = 256;
+const PURGES_PER_MESSAGE_MAX: usize = 256;
 /// The pause after a message without changes.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
@@ -51,7 +51,7 @@ pub(super) async fn send_purges(
     };
     let kinds = &subscription.filter.kinds;
     if !kinds.is_empty() && !kinds.contains(&ChangeKind::Purged) {
-        return Err(purged_error(
+        return Err(realm_purged_error(
             &realm,
             "this stream has no purges, so empty its copy yourself",
         ));
@@ -93,7 +93,7 @@ pub(super) async fn send_purges(
             if position.accounts.is_complete() && !needs_consumer_ack(shard, &realm, &subscription.consumer)?
             {
                 outbox.wait_until_read().await?;
-                return Err(purged_error(
+                return Err(realm_purged_error(
                     &realm,
                     "this stream has delivered the purges of all its accounts",
                 ));
@@ -112,11 +112,11 @@ fn next_accounts(
 ) -> Result<Vec<(AccountId, FormerAccount)>, EngineError> {
     let found = match delivered {
         SnapshotDelivery::Through(last) if realm.is_complete(view)? => {
-            realm.accounts_after(view, last.as_ref(), MESSAGE_PURGES_MAX)?
+            realm.accounts_after(view, last.as_ref(), PURGES_PER_MESSAGE_MAX)?
         }
         _ => return Ok(Vec::new()),
     };
-    let last = found.get(MESSAGE_PURGES_MAX - 1);
+    let last = found.get(PURGES_PER_MESSAGE_MAX - 1);
     *delivered = last.map_or(SnapshotDelivery::All, |(id, _)| {
         SnapshotDelivery::Through(Some(id.clone()))
     });
@@ -132,7 +132,7 @@ fn needs_consumer_ack(shard: &Shard, realm: &PurgedRealm, name: &str) -> Result<
         .any(|(id, one)| id == name && one.acknowledged_stamp < realm.stamp.0))
 }
 
-fn purged_error(realm: &PurgedRealm, result: &str) -> Failure {
+fn realm_purged_error(realm: &PurgedRealm, result: &str) -> Failure {
     let why = format!("the realm {} was purged; {result}", realm.id);
     Problem::new(Reason::RealmDeleted, why)
         .fact("purge_time_ms", realm.stamp.millis().0)

@@ -101,7 +101,7 @@ impl Subscription {
         // it, and may therefore miss purges.
         let lacks_earlier_purges = match feed.position.accounts.is_complete() {
             true => cursor.is_none(),
-            false => !feed.includes_all_states() && feed.purges_after.millis() == Millis(0),
+            false => !feed.snapshot_includes_all_account_states() && feed.purges_after.millis() == Millis(0),
         };
         if lacks_earlier_purges {
             let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;

@@ -120,11 +120,11 @@ impl KubeApi {
             let why = "the release has changed since this job began";
             return Err(Failure::new(Exit::Conflict, why));
         }
-        expected_pods(&sets, &self.list_objects(CORE_API, "pods").await?)
+        pods_of_stateful_sets(&sets, &self.list_objects(CORE_API, "pods").await?)
     }
 
     /// The names of the pods that have a PersistentVolumeClaim, whether or not these pods exist.
-    pub(super) async fn pods_with_claims(&self) -> Result<Vec<String>, Failure> {
+    pub(super) async fn pods_with_volume_claims(&self) -> Result<Vec<String>, Failure> {
         let claims = self.list_objects(CORE_API, "persistentvolumeclaims").await?;
         let names = json_array(&claims)
             .iter()
@@ -216,7 +216,7 @@ pub(super) fn transient_failure(why: impl Into<String>) -> Failure {
     Failure::new(Exit::Unavailable, why)
 }
 
-fn expected_pods(sets: &Value, existing: &Value) -> Result<Vec<Pod>, Failure> {
+fn pods_of_stateful_sets(sets: &Value, existing: &Value) -> Result<Vec<Pod>, Failure> {
     let mut pods = Vec::new();
     for set in json_array(sets) {
         let (metadata, spec, status) = (&set["metadata"], &set["spec"], &set["status"]);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::millis;
 
 /// A line for each background task that is failing, blocked or running.
-pub(super) fn task_lines(node: &v1::NodeStatus) -> String {
+pub(super) fn background_task_lines(node: &v1::NodeStatus) -> String {
     let obstacle = node.privacy.as_ref().map_or("", |privacy| &privacy.pass_obstacle);
     let line = |duty: &v1::DutyStatus| {
         let state = match duty.ratio {
@@ -102,7 +102,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(
-            task_lines(&node),
+            background_task_lines(&node),
             "\nnode 2: task pass is 25 % done\nnode 2: task retention fails: no room"
         );
         assert_eq!(
@@ -110,6 +110,6 @@ mod tests {
             "\nlog audit.read reaches back 27 minutes instead of 90 days, because of the limit on its size"
         );
         node.privacy.get_or_insert_default().pass_obstacle = "a backup".into();
-        assert!(task_lines(&node).starts_with("\nnode 2: task pass waits: a backup\n"));
+        assert!(background_task_lines(&node).starts_with("\nnode 2: task pass waits: a backup\n"));
     }
 }

@@ -6,10 +6,10 @@ use holdfast_formats::json::time_text;
 use super::{background, millis};
 use crate::commands::cluster::membership::members_by_zone;
 use crate::commands::cluster::nodes::NodeReport;
-use crate::terminal::output::{self, bytes};
+use crate::terminal::output::{self, format_bytes};
 
 /// A warning if a node belongs to another cluster, as when old nodes come back after a recovery.
-fn foreign_node_warning(found: &NodeReport, cluster_id: &str) -> Option<String> {
+fn other_cluster_warning(found: &NodeReport, cluster_id: &str) -> Option<String> {
     let other = &found.status.as_ref().ok()?.cluster_id;
     (other != cluster_id).then(|| {
         format!(
@@ -43,7 +43,7 @@ pub(super) fn status_text(all: &[NodeReport]) -> String {
         "VERSION",
         "CLIENT",
     ];
-    let mut text = output::table(&head, rows);
+    let mut text = output::format_table(&head, rows);
     let any = leader.or_else(|| all.iter().find_map(|found| found.status.as_ref().ok()));
     if let Some(status) = any {
         text.push_str(&format!("\n\ncluster {}", status.cluster_id));
@@ -58,7 +58,7 @@ pub(super) fn status_text(all: &[NodeReport]) -> String {
         }
         text.extend(
             all.iter()
-                .filter_map(|found| foreign_node_warning(found, &status.cluster_id)),
+                .filter_map(|found| other_cluster_warning(found, &status.cluster_id)),
         );
     }
     if let Some(change) = any.and_then(|status| status.shards.first()?.membership_change.as_ref()) {
@@ -81,7 +81,7 @@ pub(super) fn status_text(all: &[NodeReport]) -> String {
     }
     for found in all {
         match &found.status {
-            Ok(status) => text.extend(status.node.as_ref().map(node_notes)),
+            Ok(status) => text.extend(status.node.as_ref().map(node_detail_lines)),
             Err(error) if is_stale_endpoint(found, all) => text.push_str(&format!(
                 "\n{} does not respond and is not the admin address of a member: {error}; if its node was \
                  replaced or removed, remove it from --admin-endpoints",
@@ -94,14 +94,14 @@ pub(super) fn status_text(all: &[NodeReport]) -> String {
 }
 
 /// The lines about a node's alarms, background tasks and change feed consumers.
-fn node_notes(node: &v1::NodeStatus) -> String {
+fn node_detail_lines(node: &v1::NodeStatus) -> String {
     let alarms = node.alarms.iter().map(|alarm| {
         let kind = alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_");
         format!("\nALARM node {}: {kind}: {}", node.node_id, alarm.message)
     });
-    let watches = node.watches.iter().map(|watch| watch_line(node.node_id, watch));
+    let watches = node.watches.iter().map(|watch| consumer_lag_line(node.node_id, watch));
     alarms
-        .chain([background::task_lines(node)])
+        .chain([background::background_task_lines(node)])
         .chain(watches)
         .collect()
 }
@@ -170,7 +170,7 @@ fn pending_erasure_note(status: Option<&v1::GetStatusResponse>) -> String {
 /// For example `is receiving the state: 63 %, 12.3 GiB so far, about 4m 10s left`.
 fn snapshot_progress_text(snapshot: &v1::SnapshotProgress) -> String {
     let percent = (snapshot.ratio * 100.0) as u32;
-    let sent = bytes(snapshot.sent_bytes);
+    let sent = format_bytes(snapshot.sent_bytes);
     let mut text = match snapshot.step() {
         v1::SnapshotStep::Installing => format!("is installing the state: {percent} % of {sent}"),
         _ => format!("is receiving the state: {percent} %, {sent} so far"),
@@ -187,7 +187,7 @@ fn snapshot_progress_text(snapshot: &v1::SnapshotProgress) -> String {
 }
 
 /// For example `node 2 streams changes to lake, 1.3s behind`.
-fn watch_line(node_id: u64, watch: &v1::WatchStatus) -> String {
+fn consumer_lag_line(node_id: u64, watch: &v1::WatchStatus) -> String {
     let behind_s = watch.lag.map_or(0, millis) as f64 / 1_000.0;
     let consumer = &watch.consumer;
     format!("\nnode {node_id} streams changes to {consumer}, {behind_s:.1}s behind")
@@ -240,7 +240,7 @@ fn node_row(found: &NodeReport, progress: &[v1::MemberProgress]) -> Vec<String> 
         shard.applied_index.to_string(),
         lag_text(found.node_id, progress),
         shard.purged_index.to_string(),
-        bytes(disk.free_bytes),
+        format_bytes(disk.free_bytes),
         node.version,
         node.addresses
             .map(|addresses| addresses.client)

@@ -121,7 +121,7 @@ pub(in crate::commands::cluster) fn plan_restart(found: &[NodeReport], due: &Res
     if let Some(why) = found
         .iter()
         .filter_map(node_status)
-        .find_map(|node| root_key_blocker(node, due))
+        .find_map(|node| root_key_problem_blocking_restart(node, due))
     {
         return NextRestart::Wait(why);
     }
@@ -154,7 +154,7 @@ pub(in crate::commands::cluster) fn plan_restart(found: &[NodeReport], due: &Res
     let next = due_nodes
         .iter()
         .find(|(_, node_id, _)| all_others_serve(*node_id));
-    if let Some(why) = next.and(found.iter().find_map(|one| issuer_keys_blocker(one, due))) {
+    if let Some(why) = next.and(found.iter().find_map(|one| issuer_keys_problem_blocking_restart(one, due))) {
         return NextRestart::Wait(why);
     }
     match (next, troubles.into_iter().next()) {
@@ -183,7 +183,7 @@ pub(in crate::commands::cluster) fn node_status(found: &NodeReport) -> Option<&v
 /// load its keys. Nodes usually share one source for the root key, so one node's problem blocks all
 /// restarts. A node that has no keys and awaits its restart is ignored, because the restart may fix
 /// it.
-fn root_key_blocker(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String> {
+fn root_key_problem_blocking_restart(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String> {
     let privacy = node.privacy.as_ref().filter(|one| !one.key_problem.is_empty())?;
     // Release 0.3.0 reports only `key_generation`, not `keys_in_memory`.
     let has_keys = privacy.keys_in_memory || privacy.key_generation > 0;
@@ -198,7 +198,7 @@ fn root_key_blocker(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String
 /// Describes this node's failure to fetch a JWT issuer's keys. That failure blocks restarts,
 /// because other nodes would lose their cached issuer keys. Nodes that await their restart are
 /// ignored, because the restart may apply settings that fix the problem.
-fn issuer_keys_blocker(found: &NodeReport, due: &RestartFilter) -> Option<String> {
+fn issuer_keys_problem_blocking_restart(found: &NodeReport, due: &RestartFilter) -> Option<String> {
     let node = node_status(found).filter(|node| !due.includes(node))?;
     let mut alarms = node.alarms.iter();
     let alarm = alarms.find(|alarm| alarm.kind() == v1::AlarmKind::IssuerKeysUnreadable)?;

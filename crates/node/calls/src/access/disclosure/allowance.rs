@@ -16,14 +16,14 @@ const QUOTA_PERIOD: Duration = Duration::from_secs(86_400);
 
 /// The accounts that each caller has seen, by the caller's name.
 #[derive(Debug, Default)]
-pub struct DisclosureQuotas(Mutex<BTreeMap<String, SeenAccounts>>);
+pub struct DisclosureQuotas(Mutex<BTreeMap<String, AccountsSeenInPeriod>>);
 
 /// A slot in a caller's daily limit of accounts, held by a write in progress. It counts as one
 /// account until it is dropped.
 pub(crate) type Reservation = Arc<()>;
 
 #[derive(Debug)]
-struct SeenAccounts {
+struct AccountsSeenInPeriod {
     until: Instant,
     accounts: BTreeSet<u64>,
     /// Each write in progress holds a clone, so the reference count is the number of reservations.
@@ -71,11 +71,11 @@ impl DisclosureQuotas {
         &self,
         caller: &str,
         now: Instant,
-        change: impl FnOnce(&mut SeenAccounts) -> T,
+        change: impl FnOnce(&mut AccountsSeenInPeriod) -> T,
     ) -> T {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
-        change(callers.entry(caller.to_owned()).or_insert_with(|| SeenAccounts {
+        change(callers.entry(caller.to_owned()).or_insert_with(|| AccountsSeenInPeriod {
             until: now + QUOTA_PERIOD,
             accounts: BTreeSet::new(),
             changing: Reservation::default(),
