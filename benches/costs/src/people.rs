@@ -41,7 +41,7 @@ fn session(person: usize, nth: u64) -> Login {
 /// Imports the accounts, and logs each in.
 pub(crate) async fn store(client: &Client) -> Result<()> {
     let options = CallOptions::deadline(Duration::from_secs(60));
-    let store = Holdfast::new(vec![client.clone()], "default", options).with_real_sessions();
+    let store = Holdfast::new(vec![client.clone()], "default", options).with_session_collection();
     let stored = async {
         store.declare_sessions().await?;
         let (mut first, all) = (store.session(0).await?, 0..ACCOUNTS as u64);

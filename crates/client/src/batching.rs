@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use self::exchange::{BatchRouter, QueuedCall};
-use self::lane::{BATCH_SLOT_HOLD_TIME_MAX, InFlightGuard, BatchLane};
+use self::lane::{BATCH_SLOT_HOLD_TIME_MAX, BatchLane, InFlightGuard};
 use crate::call::{FailedAttempt, no_response_status};
 use crate::client::Client;
 use crate::endpoints::Endpoints;
@@ -39,7 +39,11 @@ impl Client {
     /// before release 0.4.0 are never batched.
     #[must_use]
     pub fn gathering(&self) -> Client {
-        let batcher = Batcher::new(&self.shared.accounts, self.nearby.clone(), LoneCallBatching::Batched);
+        let batcher = Batcher::new(
+            &self.shared.accounts,
+            self.nearby.clone(),
+            LoneCallBatching::Batched,
+        );
         let mut client = self.clone();
         client.batcher = Some(batcher);
         client
@@ -121,7 +125,11 @@ impl<R> BatchableCall<'_, R> {
 }
 
 impl Batcher {
-    pub(crate) fn new(endpoints: &Endpoints, nearby: Option<Arc<NearbyNodes>>, lone: LoneCallBatching) -> Self {
+    pub(crate) fn new(
+        endpoints: &Endpoints,
+        nearby: Option<Arc<NearbyNodes>>,
+        lone: LoneCallBatching,
+    ) -> Self {
         Batcher {
             lone,
             reads: BatchLane::new(BatchRouter::new(endpoints.clone(), nearby)),

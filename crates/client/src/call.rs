@@ -261,7 +261,9 @@ impl Call<'_> {
             request.set_timeout(limit.max(Duration::from_millis(1)));
         }
         trace.add_to_metadata(request.metadata_mut());
-        self.endpoints.identity().add_to_metadata(request.metadata_mut())?;
+        self.endpoints
+            .identity()
+            .add_to_metadata(request.metadata_mut())?;
         Ok(request)
     }
 }

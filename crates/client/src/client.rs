@@ -180,7 +180,9 @@ impl Client {
         Call {
             config: &shared.config,
             endpoints: &shared.accounts,
-            nearby: (effect == CallEffect::Read).then(|| self.nearby_nodes()).flatten(),
+            nearby: (effect == CallEffect::Read)
+                .then(|| self.nearby_nodes())
+                .flatten(),
             options,
             effect,
             attempt_timeout: Some(shared.config.attempt_timeout),

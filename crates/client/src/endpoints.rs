@@ -228,7 +228,10 @@ impl Endpoints {
             // ListNodes.
             Ok(Err(status)) => {
                 status.code() == Code::Unimplemented
-                    || !matches!(&*ClientError::from_status(&status).reason, "" | WRONG_CLUSTER_REASON)
+                    || !matches!(
+                        &*ClientError::from_status(&status).reason,
+                        "" | WRONG_CLUSTER_REASON
+                    )
             }
             Err(_) => false,
         };
@@ -244,7 +247,9 @@ impl Endpoints {
     pub(crate) fn record_wrong_cluster(&self, address: &str) -> bool {
         self.mark_failed(address);
         let mut state = self.lock();
-        state.strangers.retain(|_, at| at.elapsed() < WRONG_CLUSTER_CACHE_TTL);
+        state
+            .strangers
+            .retain(|_, at| at.elapsed() < WRONG_CLUSTER_CACHE_TTL);
         state.strangers.insert(address.to_owned(), Instant::now());
         state.seeds.iter().any(|seed| !state.strangers.contains_key(seed))
     }

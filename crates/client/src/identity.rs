@@ -51,7 +51,10 @@ impl CallIdentity {
     /// Whether `error` says that the bearer token has expired. If so, clears the cached token, so
     /// that the next request gets a new one.
     pub(crate) fn clear_token_if_expired(&self, error: &ClientError) -> bool {
-        let source = self.token.as_ref().filter(|_| error.reason == TOKEN_EXPIRED_REASON);
+        let source = self
+            .token
+            .as_ref()
+            .filter(|_| error.reason == TOKEN_EXPIRED_REASON);
         source.inspect(|source| source.clear_cache()).is_some()
     }
 

@@ -31,7 +31,9 @@ use tokio::time::Instant;
 use tonic::{Code, Request, Streaming};
 
 use crate::backoff;
-use crate::call::{DISK_FULL_REASON, LEADER_HINT_KEY, metadata_text, update_routing_after_failure, status_to_error};
+use crate::call::{
+    DISK_FULL_REASON, LEADER_HINT_KEY, metadata_text, status_to_error, update_routing_after_failure,
+};
 use crate::client::Client;
 use crate::endpoints::{Endpoints, canonical_address};
 use crate::error::{ClientError, Outcome};

@@ -85,7 +85,10 @@ impl NodeClient {
         request: &mut R,
         options: &'a CallOptions,
     ) -> Result<(Call<'a>, Option<&'a Batcher>), ClientError> {
-        Ok((self.new_call(options, fill_request_defaults(request, options)), None))
+        Ok((
+            self.new_call(options, fill_request_defaults(request, options)),
+            None,
+        ))
     }
 }
 

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 
-use crate::endpoints::{Endpoints, AttemptTarget, canonical_address};
+use crate::endpoints::{AttemptTarget, Endpoints, canonical_address};
 use crate::transport::Connector;
 
 /// How often the list of nodes is refreshed.
@@ -243,7 +243,12 @@ impl NearbyNodes {
 
     /// Picks a healthy nearby node for this many reads. With `avoids_leader`, the leader is picked
     /// only if no other node is healthy.
-    fn pick_target(&self, leader: Option<&str>, avoids_leader: bool, reads: usize) -> Option<(AttemptTarget, NearbyAttempt<'_>)> {
+    fn pick_target(
+        &self,
+        leader: Option<&str>,
+        avoids_leader: bool,
+        reads: usize,
+    ) -> Option<(AttemptTarget, NearbyAttempt<'_>)> {
         let (mut state, now) = (self.state.lock(), Instant::now());
         let slow = state.exclude_slow_nodes(now, self.spreads);
         let changes = self.changes.swap(0, Ordering::Relaxed);
@@ -271,7 +276,11 @@ impl NearbyNodes {
         // all callers.
         let node = candidates.into_iter().min_by_key(|node| {
             let is_late = node.health.may_be_frozen(now, slow);
-            (is_late, node.load.passes <= NODE_CONSECUTIVE_SKIPS_MAX, node.load.lead)
+            (
+                is_late,
+                node.load.passes <= NODE_CONSECUTIVE_SKIPS_MAX,
+                node.load.lead,
+            )
         })?;
         node.load.lead += reads;
         node.load.passes = 0;
@@ -296,8 +305,9 @@ pub(crate) fn choose_node<'a>(
     endpoints: &Endpoints,
     calls: usize,
 ) -> (AttemptTarget, Option<NearbyAttempt<'a>>) {
-    let pick =
-        |nearby: &'a NearbyNodes| nearby.pick_target(endpoints.leader().as_deref(), endpoints.avoids_leader, calls);
+    let pick = |nearby: &'a NearbyNodes| {
+        nearby.pick_target(endpoints.leader().as_deref(), endpoints.avoids_leader, calls)
+    };
     match nearby.and_then(pick) {
         Some((target, attempt)) => (target, Some(attempt)),
         None => (endpoints.pick_target(), None),
@@ -451,7 +461,10 @@ mod tests {
         let mut picked = Vec::new();
         for reads in [10, 50].into_iter().cycle().take(batches) {
             (0..changes_per_batch).for_each(|_| nearby.record_write());
-            picked.push((nearby.pick_target(Some("a:1"), false, reads).unwrap().0.address, reads));
+            picked.push((
+                nearby.pick_target(Some("a:1"), false, reads).unwrap().0.address,
+                reads,
+            ));
         }
         ["a:1", "a:2", "b:1"].map(|node| picked.iter().filter(|to| to.0 == node).map(|to| to.1).sum())
     }
@@ -480,7 +493,10 @@ mod tests {
         let [leader, ..] = reads_per_node(&nearby, 10 * (NODE_CONSECUTIVE_SKIPS_MAX + 1), 100);
         assert!((100..=500).contains(&leader), "{leader}");
         let [leader, second, _] = reads_per_node(&nearby, 1_000, 0);
-        assert!(second - leader <= NODE_EXCESS_READS_MAX + 100, "{leader} {second}");
+        assert!(
+            second - leader <= NODE_EXCESS_READS_MAX + 100,
+            "{leader} {second}"
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -158,11 +158,9 @@ impl Sessions {
         check_time: Option<Timestamp>,
     ) -> Result<Option<Timestamp>, ClientError> {
         let options = CallOptions {
-            deadline: Some(
-                self.options
-                    .deadline
-                    .map_or(SESSION_EXTENSION_WAIT_MAX, |own| own.min(SESSION_EXTENSION_WAIT_MAX)),
-            ),
+            deadline: Some(self.options.deadline.map_or(SESSION_EXTENSION_WAIT_MAX, |own| {
+                own.min(SESSION_EXTENSION_WAIT_MAX)
+            })),
             ..self.options.clone()
         };
         if let Some(session) = &item.session {

@@ -26,7 +26,7 @@ pub struct PeerAddresses {
 
 impl PeerAddresses {
     /// Whether `self` and `other` have the same peer, client and admin addresses.
-    pub fn same_ports(&self, other: &Self) -> bool {
+    pub fn has_same_addresses(&self, other: &Self) -> bool {
         (&self.peer, &self.client, &self.admin) == (&other.peer, &other.client, &other.admin)
     }
 }

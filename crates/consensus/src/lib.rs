@@ -74,7 +74,7 @@ pub use restore::amend::AmendableState;
 pub use restore::applied_log::{AppliedLog, LogPart};
 pub use restore::bookmark::{RowStreamBookmark, RowsSummary};
 pub use restore::from_backup::{BackupRestore, NeededChunks, RestoreError, RestoredBackupState};
-pub use restore::from_tables::LoadTarget;
+pub use restore::from_tables::BulkLoadTarget;
 pub use restore::new_cluster::NewCluster;
 pub use restore::recovery::{FormerMember, Survivor, bootstrap_from_survivor, stored_entries};
 pub use restore::replay::{PointInTime, Replay, ReplayError, ReplayOutcome, archived_command};

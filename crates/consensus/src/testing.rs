@@ -45,7 +45,7 @@ fn storage_read_error(error: std::io::Error) -> StorageError<TypeConfig> {
 /// # Panics
 ///
 /// If the suite fails.
-pub async fn log_suite<F, Fut, G>(engines: F)
+pub async fn run_openraft_storage_suite<F, Fut, G>(engines: F)
 where
     F: Fn() -> Fut + Send + Sync,
     Fut: Future<Output = (G, Arc<dyn Engine>)> + Send,
@@ -64,7 +64,7 @@ mod tests {
 
     #[tokio::test]
     async fn passes_openrafts_suite_on_the_fault_injecting_engine() {
-        log_suite(|| async {
+        run_openraft_storage_suite(|| async {
             let disk = FaultyDisk::new(1);
             let engine: Arc<dyn Engine> = Arc::new(disk.open().unwrap());
             (disk, engine)

@@ -32,7 +32,7 @@ impl ReceiptKey {
 
     /// Returns this key if the cluster `cluster_id` created it. Otherwise that cluster is a
     /// restored copy, and gets a key derived from this one.
-    pub fn for_cluster(self, cluster_id: &str) -> Self {
+    pub fn keep_or_derive_for_cluster(self, cluster_id: &str) -> Self {
         if self.name.strip_prefix(KEY_NAME_PREFIX) == Some(cluster_id) {
             return self;
         }
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_restored_cluster_derives_a_key_that_never_changes() {
         let seed = DataKey::from([7; 32]);
-        let of = |cluster| ReceiptKey::new("a", seed.clone()).for_cluster(cluster);
+        let of = |cluster| ReceiptKey::new("a", seed.clone()).keep_or_derive_for_cluster(cluster);
         assert_eq!(of("a").verifier_key(), note::verifier_key("holdfast/a", &seed));
         assert!(of("b").seed != seed && of("b").seed != of("c").seed);
         assert_eq!(

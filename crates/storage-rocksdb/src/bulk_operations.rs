@@ -57,7 +57,7 @@ pub(crate) fn flush_unless_empty(core: &SharedDatabase) -> Result<(), EngineErro
 
 /// Blocks writers, and empties the write-ahead log by flushing. It also flushes once before it
 /// blocks the writers, to keep their wait short.
-fn drain_wal(core: &SharedDatabase) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
+fn block_writes_and_drain_wal(core: &SharedDatabase) -> Result<RwLockWriteGuard<'_, ()>, EngineError> {
     core.failure_state.check()?;
     flush_unless_empty(core)?;
     let alone = core.writers.write();
@@ -79,12 +79,12 @@ fn drain_wal(core: &SharedDatabase) -> Result<RwLockWriteGuard<'_, ()>, EngineEr
 /// would still reach the mark's sequence number, and the loss would go unnoticed.
 ///
 /// **One table at a time**, under a fixed name, so that the next start can find the table if this
-/// ingest fails ([`restore_table`]). RocksDB removes that name after the ingest.
+/// ingest fails ([`restore_table_of_failed_ingest`]). RocksDB removes that name after the ingest.
 pub(crate) fn ingest(
     core: &SharedDatabase,
     tables: impl Iterator<Item = (Family, PathBuf)>,
 ) -> Result<(), EngineError> {
-    let _alone = drain_wal(core)?;
+    let _alone = block_writes_and_drain_wal(core)?;
     let mut options = IngestExternalFileOptions::default();
     options.set_move_files(true);
     let entering = core.layout.ingest_table_path();
@@ -112,7 +112,7 @@ pub(crate) fn ingest(
 /// Empties a column family by dropping and recreating it. Existing views keep seeing its old rows.
 /// See [`crate::families`].
 pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineError> {
-    let _alone = drain_wal(core)?;
+    let _alone = block_writes_and_drain_wal(core)?;
     let files = core
         .db
         .get_column_family_metadata_cf(&core.handle(family))
@@ -138,7 +138,7 @@ pub(crate) fn clear(core: &SharedDatabase, family: Family) -> Result<(), EngineE
 /// staging directory. A third link means that the table is still in the store, so it is not the
 /// missing one. If the wrong table is restored, RocksDB refuses it, because the manifest records
 /// each table's identity.
-pub(crate) fn restore_table(layout: &Layout, missing: &Path) -> Result<bool, EngineError> {
+pub(crate) fn restore_table_of_failed_ingest(layout: &Layout, missing: &Path) -> Result<bool, EngineError> {
     let entering = layout.ingest_table_path();
     match fs::metadata(&entering) {
         Ok(table) if table.nlink() <= 2 => {}
@@ -151,7 +151,7 @@ pub(crate) fn restore_table(layout: &Layout, missing: &Path) -> Result<bool, Eng
     Ok(true)
 }
 
-/// Undoes [`restore_table`].
+/// Undoes [`restore_table_of_failed_ingest`].
 pub(crate) fn undo_table_restore(layout: &Layout, table: &Path) -> Result<(), EngineError> {
     move_table(table, &layout.ingest_table_path())
 }

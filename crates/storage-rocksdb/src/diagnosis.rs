@@ -15,7 +15,7 @@ use holdfast_types::{Family, counted};
 use rocksdb::{ErrorKind, LiveFile, properties};
 
 use crate::errors::{
-    DAMAGE_REMEDY, damage_error, io_error, damage_on_read_error, strip_repeated_text, with_remedy,
+    DAMAGE_REMEDY, damage_error, damage_on_read_error, io_error, strip_repeated_text, with_remedy,
 };
 use crate::families::Db;
 

@@ -238,7 +238,7 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
         Err(refusal) => refusal,
     };
     if let Some(table) = &refusal.missing_table
-        && bulk_operations::restore_table(layout, table)?
+        && bulk_operations::restore_table_of_failed_ingest(layout, table)?
     {
         match open() {
             Ok(db) => return Ok(db),

@@ -115,7 +115,7 @@ impl Layout {
 
     /// Deletes tables that a crash has left in the ingest directory. Call this only after the store
     /// has been opened. Until then, one of these tables may have to be
-    /// [restored](crate::bulk_operations::restore_table) into it.
+    /// [restored](crate::bulk_operations::restore_table_of_failed_ingest) into it.
     pub(crate) fn empty_ingest_directory(&self) -> Result<(), EngineError> {
         let path = self.ingest_directory();
         let operation = "emptying the ingest directory";

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use rocksdb::{DBRawIteratorWithThreadMode, ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 
-use crate::blocking::{thread_may_block, run_blocking};
+use crate::blocking::{run_blocking, thread_may_block};
 use crate::database::SharedDatabase;
 use crate::families::{Db, FamilyHandle};
 
@@ -138,7 +138,10 @@ impl<'v> Scan<'v> {
 
     /// Converts the result of an iterator step into the scan's next item. Anything but a row ends
     /// the scan.
-    fn step_to_scan_item(&mut self, step: Result<Option<Row>, rocksdb::Error>) -> Option<Result<Row, EngineError>> {
+    fn step_to_scan_item(
+        &mut self,
+        step: Result<Option<Row>, rocksdb::Error>,
+    ) -> Option<Result<Row, EngineError>> {
         self.is_over = !matches!(step, Ok(Some(_)));
         let failed = |error| {
             self.core

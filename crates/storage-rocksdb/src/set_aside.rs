@@ -104,7 +104,10 @@ impl QuarantinedData {
             }
         }
         sync_directory(&directory)?;
-        fs::rename(self.root.join(PENDING_NODE_ID_FILE), self.root.join(NEW_NODE_ID_FILE))?;
+        fs::rename(
+            self.root.join(PENDING_NODE_ID_FILE),
+            self.root.join(NEW_NODE_ID_FILE),
+        )?;
         sync_directory(&self.root)
     }
 

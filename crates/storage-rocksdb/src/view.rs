@@ -17,7 +17,7 @@ use holdfast_types::Family;
 use rocksdb::{ErrorKind, ReadOptions, ReadTier, SnapshotWithThreadMode};
 use self_cell::self_cell;
 
-use crate::blocking::{thread_may_block, run_blocking};
+use crate::blocking::{run_blocking, thread_may_block};
 use crate::database::SharedDatabase;
 use crate::families::{Db, FamilyHandles};
 use crate::page_cache;

@@ -64,8 +64,8 @@ struct SequenceGap {
 /// Drops everything after a gap in the write-ahead log's sequence numbers. Fails if synced data is
 /// missing. `no_logs` must be a directory that contains no log files.
 pub(crate) fn truncate_wal_if_gap(db: &Path, no_logs: &Path, synced_through: u64) -> Result<(), EngineError> {
-    let (in_tables, first_log) =
-        last_flushed_sequence_and_first_wal(db, no_logs).map_err(|error| diagnosis::open_error(db, &error))?;
+    let (in_tables, first_log) = last_flushed_sequence_and_first_wal(db, no_logs)
+        .map_err(|error| diagnosis::open_error(db, &error))?;
     let logs = list_logs_from(db, first_log)?;
     let Some(gap) = find_gap(&logs, in_tables + 1)? else {
         return Ok(());

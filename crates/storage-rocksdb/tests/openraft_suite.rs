@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use holdfast_consensus::testing::log_suite;
+use holdfast_consensus::testing::run_openraft_storage_suite;
 use holdfast_storage::engine::Engine;
 
 use crate::support::open;
@@ -15,7 +15,7 @@ fn passes_openrafts_suite() {
         .enable_all()
         .build()
         .unwrap();
-    runtime.block_on(log_suite(|| async {
+    runtime.block_on(run_openraft_storage_suite(|| async {
         let root = tempfile::tempdir().unwrap();
         let engine: Arc<dyn Engine> = Arc::new(open(root.path()).unwrap());
         (root, engine)

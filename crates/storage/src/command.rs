@@ -69,7 +69,11 @@ pub fn encode(command: &Command) -> Bytes {
             seed: sequenced.seed,
             stamp: sequenced.stamp.0,
             rows: sequenced.rows.clone(),
-            evaluated: sequenced.evaluated.iter().map(sequenced_change_to_proto).collect(),
+            evaluated: sequenced
+                .evaluated
+                .iter()
+                .map(sequenced_change_to_proto)
+                .collect(),
         }),
     };
     let message = proto::Command {
@@ -97,7 +101,8 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
             });
         }
     }
-    let message = proto::Command::decode(bytes.slice(1..)).map_err(|error| undecodable_body_error(error.to_string()))?;
+    let message = proto::Command::decode(bytes.slice(1..))
+        .map_err(|error| undecodable_body_error(error.to_string()))?;
     if message.level > FEATURE_LEVEL {
         return Err(UndecodableCommand::Level { level: message.level });
     }
@@ -163,7 +168,9 @@ fn sequenced_change_to_proto(change: &SequencedChange) -> proto::EvaluatedChange
     }
 }
 
-fn sequenced_change_from_proto(change: proto::EvaluatedChange) -> Result<SequencedChange, UndecodableCommand> {
+fn sequenced_change_from_proto(
+    change: proto::EvaluatedChange,
+) -> Result<SequencedChange, UndecodableCommand> {
     let mutation = change
         .mutation
         .ok_or_else(|| undecodable_body_error("a change has no rows"))?;

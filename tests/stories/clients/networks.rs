@@ -112,7 +112,9 @@ impl<'a> Network<'a> {
     }
 
     async fn a_known_address_changes_its_cluster(&self, name: &str, driver: &Driver, tunnel: &Proxy) {
-        tunnel.switch_to(self.other.cluster.client_address(1)).await;
+        tunnel
+            .switch_target_and_disconnect(self.other.cluster.client_address(1))
+            .await;
         // A read comes first. A change on the broken connection would have an unknown outcome.
         let mut answers = vec![driver.ask("get ada").await, driver.ask("watch").await];
         let strays: Vec<_> = (0..4)
@@ -129,14 +131,18 @@ impl<'a> Network<'a> {
                 assert!(error.contains(&id.to_string()), "{name}: no {id} in {error}");
             }
         }
-        tunnel.switch_to(self.home.client_address(1)).await;
+        tunnel
+            .switch_target_and_disconnect(self.home.client_address(1))
+            .await;
         create(driver, format!("{name}-back")).await;
     }
 
     /// The node keeps answering on the old connection, and only a new one leads elsewhere.
     async fn a_balancer_drops_a_node(&self, name: &str, driver: &Driver, balancer: &Proxy) {
         let before = balancer.accepted();
-        balancer.switch_to(self.cut_off.client_address(1)).await;
+        balancer
+            .switch_target_and_disconnect(self.cut_off.client_address(1))
+            .await;
         let mut read = driver.send(&format!("get {name}-back"));
         eventually(&format!("{name} connects again"), async || {
             balancer.accepted() > before
@@ -158,7 +164,9 @@ impl<'a> Network<'a> {
         })
         .await;
         // The cluster has no node 9, so nothing listens there.
-        tunnel.switch_to(self.home.client_address(9)).await;
+        tunnel
+            .switch_target_and_disconnect(self.home.client_address(9))
+            .await;
         let (native, second) = (
             Library { name, program: None },
             Proxy::to(self.home.client_address(1)).await,

@@ -174,7 +174,7 @@ impl System for Holdfast {
         match job.items {
             Some(items) => job.run_items(items, async || Ok(items::Clients::new(connect()?, options))),
             None => job.run(async || {
-                Ok(holdfast_bench::Holdfast::new(connect()?, "default", options).with_real_sessions())
+                Ok(holdfast_bench::Holdfast::new(connect()?, "default", options).with_session_collection())
             }),
         }
     }

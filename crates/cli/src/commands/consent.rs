@@ -7,7 +7,7 @@ use holdfast_client::v1;
 use holdfast_formats::json::{account_id, time_text};
 use serde_json::{Value, json};
 
-use crate::terminal::args::{ChangeArgs, Freshness, Global, not_empty, consistency_token_text};
+use crate::terminal::args::{ChangeArgs, Freshness, Global, consistency_token_text, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 
@@ -85,7 +85,10 @@ impl Decision {
             request_id: self.change.request_id(),
             context: self.change.why.request_context(),
         };
-        let response = global.client()?.record_consent(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .record_consent(request, &global.call_options())
+            .await?;
         let document = json!({
             "purpose": self.purpose,
             "decision": decision_name(decision),
@@ -105,7 +108,10 @@ impl List {
             name: global.account_name(&self.account),
             consistency: self.freshness.consistency()?,
         };
-        let list = global.client()?.list_consents(request, &global.call_options()).await?;
+        let list = global
+            .client()?
+            .list_consents(request, &global.call_options())
+            .await?;
         let document = json!({
             "records": list.records.iter().map(record_json).collect::<Value>(),
             "granted_purposes": list.granted_purposes,

@@ -58,7 +58,9 @@ pub(crate) async fn run(command: &Consumer, global: &Global) -> Result<(), Failu
                 consumer: name.clone(),
                 cursor: Default::default(),
             };
-            let response = client.acknowledge_changes(request, &global.call_options()).await?;
+            let response = client
+                .acknowledge_changes(request, &global.call_options())
+                .await?;
             let consumer = response.consumer.unwrap_or_default();
             let token = consistency_token_text(&response.consistency_token);
             let document = json!({ "consumer": to_json(&consumer), "consistency_token": token });

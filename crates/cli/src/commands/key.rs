@@ -239,7 +239,10 @@ fn status_text(status: &PrivacyStatus) -> String {
     };
     let (generation, members) = match keys.generation {
         0 => Default::default(),
-        generation => (generation.to_string(), member_key_generation_lines(status, generation)),
+        generation => (
+            generation.to_string(),
+            member_key_generation_lines(status, generation),
+        ),
     };
     output::format_fields(&[
         ("state", key_state_text(&keys)),

@@ -11,7 +11,7 @@ use holdfast_keys::note::{self, NOTE_BYTES_MAX, NoteError};
 use serde_json::json;
 
 use crate::commands::cluster::privacy;
-use crate::terminal::args::{Freshness, Global, not_empty, consistency_token_text};
+use crate::terminal::args::{Freshness, Global, consistency_token_text, not_empty};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
 

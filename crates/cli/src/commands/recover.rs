@@ -101,7 +101,10 @@ async fn create_cluster(recover: &Recover, config: &Config, global: &Global) -> 
     if !restoring.is_plan_only() && !is_member_loss_confirmed(recover, &survivor, &report).await? {
         document["created"] = json!(false);
         return output::print_result(global.output, &document, || {
-            format!("{report}\nnothing was changed; {}", member_loss_confirmation_hint(&survivor))
+            format!(
+                "{report}\nnothing was changed; {}",
+                member_loss_confirmation_hint(&survivor)
+            )
         });
     }
     let keys = read_keys(&recover.key_file, recover.allow_unencrypted)?;

@@ -170,7 +170,12 @@ impl SessionArgs {
         })
     }
 
-    async fn end_other_sessions(&self, global: &Global, client: &Client, sessions: &Sessions) -> Result<(), Failure> {
+    async fn end_other_sessions(
+        &self,
+        global: &Global,
+        client: &Client,
+        sessions: &Sessions,
+    ) -> Result<(), Failure> {
         let mut all = sessions.list(&self.of.account).await?.into_iter();
         let kept = all.find(|item| item.session.as_ref().is_some_and(|session| session.id == self.id));
         let kept = ItemJson::from(kept.ok_or_else(|| self.not_found_error())?);

@@ -28,7 +28,9 @@ pub(super) fn find_invisible_char_in_settings(path: &str, settings: &Value) -> O
     };
     match settings {
         Value::String(text) => within(path, text),
-        Value::Array(entries) => entries.iter().find_map(|entry| find_invisible_char_in_settings(path, entry)),
+        Value::Array(entries) => entries
+            .iter()
+            .find_map(|entry| find_invisible_char_in_settings(path, entry)),
         Value::Object(fields) => fields.iter().find_map(|(name, value)| {
             let path = format!("{path}.{name}");
             let path = path.trim_start_matches('.');

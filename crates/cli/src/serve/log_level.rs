@@ -243,7 +243,9 @@ mod tests {
                 (true, false),
                 "{setting}"
             );
-            assert!(audit_level_warning(setting).is_some() && filter_for_runtime_level(setting, "info").is_err());
+            assert!(
+                audit_level_warning(setting).is_some() && filter_for_runtime_level(setting, "info").is_err()
+            );
             assert!(filter_for_runtime_level(setting, setting).is_ok(), "--undo works");
         }
         assert_eq!(

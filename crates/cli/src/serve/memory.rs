@@ -76,7 +76,11 @@ mod tests {
     #[test]
     fn a_budget_that_cannot_be_kept_is_named() {
         assert_eq!(budget_warning_given_memory(256, Some(1 << 30)), None);
-        assert!(budget_warning_given_memory(128, None).unwrap().contains("needs 256 MiB"));
+        assert!(
+            budget_warning_given_memory(128, None)
+                .unwrap()
+                .contains("needs 256 MiB")
+        );
         assert!(
             budget_warning_given_memory(2_048, Some(1 << 30))
                 .unwrap()

@@ -8,7 +8,11 @@ use serde_json::{Value, json};
 /// Finds the first integer setting that was given a fraction, as in `node.id = 2.9`. The `config`
 /// crate silently rounds such numbers. `given` has the settings below `path` as they were written,
 /// and `read` has the same settings after conversion.
-pub(super) fn find_fraction_in_integer_setting(path: &str, given: &Value, read: &Value) -> Option<ConfigProblem> {
+pub(super) fn find_fraction_in_integer_setting(
+    path: &str,
+    given: &Value,
+    read: &Value,
+) -> Option<ConfigProblem> {
     match (given, read) {
         (Value::Object(given), Value::Object(read)) => given.iter().find_map(|(name, given)| {
             let path = match path {
@@ -19,7 +23,9 @@ pub(super) fn find_fraction_in_integer_setting(path: &str, given: &Value, read: 
         }),
         (Value::Array(given), Value::Array(read)) => {
             let mut entries = given.iter().zip(read).enumerate();
-            entries.find_map(|(at, (given, read))| find_fraction_in_integer_setting(&format!("{path}[{at}]"), given, read))
+            entries.find_map(|(at, (given, read))| {
+                find_fraction_in_integer_setting(&format!("{path}[{at}]"), given, read)
+            })
         }
         (Value::Number(given), Value::Number(read)) if given.as_f64() != read.as_f64() => {
             Some(ConfigProblem {
@@ -98,8 +104,9 @@ mod tests {
 
     #[test]
     fn a_fraction_is_found_wherever_a_whole_number_is_needed() {
-        let found =
-            |given: Value, read: Value| find_fraction_in_integer_setting("", &given, &read).map(|problem| problem.field);
+        let found = |given: Value, read: Value| {
+            find_fraction_in_integer_setting("", &given, &read).map(|problem| problem.field)
+        };
         let read = json!({
             "node": { "id": 3, "data_dir": "2.5" },
             "cluster": { "initial_members": [{ "id": 1 }] },

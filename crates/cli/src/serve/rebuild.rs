@@ -129,7 +129,8 @@ impl RebuildPolicy {
                 false => 0,
             };
             let aside = self.aside.clone();
-            let measuring = tokio::task::spawn_blocking(move || delete_damaged_data_if_disk_low(&aside, free_bytes_min));
+            let measuring =
+                tokio::task::spawn_blocking(move || delete_damaged_data_if_disk_low(&aside, free_bytes_min));
             match measuring.await {
                 Ok(Ok(damaged)) => running.report_damaged_data(damaged),
                 Ok(Err(error)) => tracing::warn!(%error, "cannot measure or delete the damaged data"),

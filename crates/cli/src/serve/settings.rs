@@ -47,8 +47,9 @@ pub(crate) fn validate(
     settings: config::Config,
 ) -> Result<(Config, Vec<String>), Failure> {
     let given = settings.clone().try_deserialize().unwrap_or_default();
-    deserialize_and_validate(sources, settings)
-        .map_err(|failure| with_invisible_char_note(failure, invisible::find_invisible_char_in_settings("", &given)))
+    deserialize_and_validate(sources, settings).map_err(|failure| {
+        with_invisible_char_note(failure, invisible::find_invisible_char_in_settings("", &given))
+    })
 }
 
 /// Appends the description of an invisible character to a failure that it may have caused.

@@ -12,8 +12,8 @@ use holdfast_client::{CallOptions, Client, ClientConfig, Near, TlsOptions, Token
 use holdfast_wire::convert::time;
 
 pub(crate) use self::values::{
-    collect_unique_pairs, duration, duration_with_unit, not_empty, pair, parse_field_name, parse_time_of_day,
-    parse_time_or_age, consistency_token_text,
+    collect_unique_pairs, consistency_token_text, duration, duration_with_unit, not_empty, pair,
+    parse_field_name, parse_time_of_day, parse_time_or_age,
 };
 use crate::terminal::exit::Failure;
 use crate::terminal::output::Format;

@@ -48,7 +48,11 @@ pub(crate) fn write_line(text: &str) -> std::io::Result<()> {
 /// Prints a result: `json` with `--output json`, otherwise the text that `human` returns. If the
 /// reader has closed the pipe, the command continues, because it may have more to do, and its exit
 /// code may matter.
-pub(crate) fn print_result(format: Format, json: &Value, human: impl FnOnce() -> String) -> Result<(), Failure> {
+pub(crate) fn print_result(
+    format: Format,
+    json: &Value,
+    human: impl FnOnce() -> String,
+) -> Result<(), Failure> {
     let written = match format {
         Format::Json => write_line_if_pipe_open(&json.to_string()),
         Format::Human => write_line_if_pipe_open(human().trim_end()),

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status};
 
 use crate::call::LEADER_HINT_KEY;
 use crate::client::RESPONSE_BYTES_MAX;
-use crate::endpoints::{Endpoints, AttemptTarget};
+use crate::endpoints::{AttemptTarget, Endpoints};
 use crate::near::{self, NearbyAttempt, NearbyNodes};
 use crate::trace::TraceContext;
 
@@ -127,7 +127,11 @@ struct BatchExchange<'r> {
 impl BatchExchange<'_> {
     /// Runs the batch. The error is the status for all unanswered calls, or `None` to resend them
     /// unbatched.
-    async fn run(&mut self, target: AttemptTarget, calls: Vec<v1::BatchedCall>) -> Result<(), Option<Status>> {
+    async fn run(
+        &mut self,
+        target: AttemptTarget,
+        calls: Vec<v1::BatchedCall>,
+    ) -> Result<(), Option<Status>> {
         let (route, identity) = (self.route, self.route.endpoints.identity());
         if route.lacks_batch_support(&target.address) {
             return Err(None);
@@ -135,7 +139,9 @@ impl BatchExchange<'_> {
         let mut request = Request::new(v1::BatchRequest { calls });
         // If no bearer token is available, resend the calls unbatched, so that each reports the
         // token error.
-        identity.add_to_metadata(request.metadata_mut()).map_err(|_| None)?;
+        identity
+            .add_to_metadata(request.metadata_mut())
+            .map_err(|_| None)?;
         TraceContext::with_random_id().add_to_metadata(request.metadata_mut());
         let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = stub.batch(request).await;

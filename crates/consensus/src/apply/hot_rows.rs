@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use holdfast_markers::sizes::HOT_ROW_MARKS_MAX;
+use holdfast_markers::sizes::HOT_ROW_GENERATION_SLOTS_MAX;
 use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::{
     Batch, Direction, EngineError, NonBlockingRead, Op, ReadFootprint, Row, View,
@@ -140,7 +140,8 @@ pub(crate) struct HotRows {
 impl HotRows {
     /// A cache of about this size.
     pub(crate) fn new(bytes: usize) -> Self {
-        let marks = (bytes / CACHE_BYTES_PER_GENERATION_SLOT).clamp(LOCK_STRIPES, HOT_ROW_MARKS_MAX);
+        let marks =
+            (bytes / CACHE_BYTES_PER_GENERATION_SLOT).clamp(LOCK_STRIPES, HOT_ROW_GENERATION_SLOTS_MAX);
         let bytes = bytes.saturating_sub(marks * size_of::<AtomicU64>()) as u64;
         let expected = usize::try_from(bytes / EXPECTED_ROW_BYTES).unwrap_or(usize::MAX);
         let (hasher, lifecycle) = (BuildHasherDefault::default(), DefaultLifecycle::default());

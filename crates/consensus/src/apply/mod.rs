@@ -166,7 +166,12 @@ impl StateMachine {
         fatal: FatalSink,
     ) -> io::Result<(Self, Arc<AppliedState>)> {
         let stored = StoredState::load(&*engine.view(), shard)?;
-        let shared = Arc::new(AppliedState::open(engine.clone(), shard, &stored, hot_rows_bytes)?);
+        let shared = Arc::new(AppliedState::open(
+            engine.clone(),
+            shard,
+            &stored,
+            hot_rows_bytes,
+        )?);
         Ok((
             StateMachine {
                 tail: log.last_log_id().map(|id| id.index),
@@ -493,7 +498,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 *turn = None;
                 (Some(turn), tables)
             }
-            SnapshotData::Outgoing(view) => (None, self.stage_snapshot_rows(view).await.map_err(io::Error::other)?),
+            SnapshotData::Outgoing(view) => (
+                None,
+                self.stage_snapshot_rows(view).await.map_err(io::Error::other)?,
+            ),
         };
         self.shared.freeze_view();
         let result = self.install_staged_snapshot(meta, tables).await;

@@ -64,7 +64,8 @@ impl RecentDigests {
             return Vec::new();
         };
         let newest = last.saturating_sub(NEWEST_DIGESTS_SENT - 1)..=last;
-        let earlier = (0..OLDER_DIGESTS_SENT).map_while(|back| (last / OLDER_DIGEST_STRIDE).checked_sub(back));
+        let earlier =
+            (0..OLDER_DIGESTS_SENT).map_while(|back| (last / OLDER_DIGEST_STRIDE).checked_sub(back));
         let earlier = earlier.map(|number| number * OLDER_DIGEST_STRIDE);
         let indexes = earlier
             .filter(|index| !newest.contains(index))

@@ -154,7 +154,10 @@ mod tests {
             stored.unwrap().unwrap()[..],
             [0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 7]
         );
-        assert_eq!(ConflictingClusters::open(engine).unwrap().older_cluster(), Some(at(2)));
+        assert_eq!(
+            ConflictingClusters::open(engine).unwrap().older_cluster(),
+            Some(at(2))
+        );
     }
 
     #[test]

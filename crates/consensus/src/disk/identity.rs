@@ -54,7 +54,8 @@ pub(crate) async fn check_or_create(
     let Some(stored) = stored else {
         return create(engine, cluster_id, node_id).await;
     };
-    let found: DirectoryIdentity = codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
+    let found: DirectoryIdentity =
+        codec::decode(&stored).map_err(|error| StartError::Damaged(error.to_string()))?;
     if found.format == FORMAT_UNFINISHED_RESTORE {
         return Err(StartError::NotRestored);
     }

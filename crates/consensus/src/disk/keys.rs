@@ -131,7 +131,10 @@ mod tests {
             (compacted_erasure_key(shard), b"\0\0\0\x01c"),
             (last_applied_key(shard), b"\0\0\0\x01a"),
             (membership_key(shard), b"\0\0\0\x01m"),
-            (member_log_position_key(shard, 2), b"\0\0\0\x01k\0\0\0\0\0\0\0\x02"),
+            (
+                member_log_position_key(shard, 2),
+                b"\0\0\0\x01k\0\0\0\0\0\0\0\x02",
+            ),
             (dispute_key(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
             (legacy_staged_rows_range(shard).0, b"\0\0\0\x01s"),

@@ -327,7 +327,10 @@ mod tests {
         known.note_matched(5, 3, 20);
         known.note_matched(3, 2, 20);
         known.note_committed(3, 30);
-        assert_eq!((known.last_index_stored_by(2), known.last_index_stored_by(3)), (Some(7), None));
+        assert_eq!(
+            (known.last_index_stored_by(2), known.last_index_stored_by(3)),
+            (Some(7), None)
+        );
         assert_eq!(header(&known, 2).acknowledged, None);
 
         known.store().unwrap();
@@ -377,7 +380,9 @@ mod tests {
         assert_eq!(told, Ok(1), "a message waits for the engine");
         storing.join().unwrap().unwrap();
         assert_eq!(
-            RollbackGuard::open(engine, SHARD).unwrap().last_index_stored_by(2),
+            RollbackGuard::open(engine, SHARD)
+                .unwrap()
+                .last_index_stored_by(2),
             Some(7)
         );
     }

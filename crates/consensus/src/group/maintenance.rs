@@ -151,7 +151,7 @@ async fn current_leader(
 ///
 /// openraft's own `wait_for_recovery` compares with the growing log, so under steady load the
 /// commit index of a follower never reaches it.
-pub(crate) async fn watch_recovery(raft: Raft, tail: Option<u64>, recovered: watch::Sender<bool>) {
+pub(crate) async fn watch_log_reapplied(raft: Raft, tail: Option<u64>, recovered: watch::Sender<bool>) {
     let mut receiver = raft.metrics();
     loop {
         let done = {
@@ -630,7 +630,10 @@ impl CachedDiskSpaceCheck {
         if self.is_there {
             return u64::MAX;
         }
-        if self.told_at.is_none_or(|at| at.elapsed() >= LOW_SPACE_WARNING_INTERVAL) {
+        if self
+            .told_at
+            .is_none_or(|at| at.elapsed() >= LOW_SPACE_WARNING_INTERVAL)
+        {
             self.told_at = Some(Instant::now());
             reached!("log.no-room-for-a-receiver");
             let node = at.catching_up.map(|(node, _)| node);

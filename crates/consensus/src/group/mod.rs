@@ -70,7 +70,8 @@ use crate::restore::applied_log::AppliedLog;
 use crate::restore::state_export::StateExport;
 use crate::runtime::{PeerServerOf, timeout_at};
 use crate::status::{
-    Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role, format_membership_id,
+    Committed, GroupStatus, Leadership, LogPosition, MemberRole, MemberStatus, ReadPoint, Role,
+    format_membership_id,
 };
 use crate::trace;
 use crate::type_config::{ApplyReply, EncodedCommand, TypeConfig};
@@ -380,7 +381,7 @@ impl Group {
 
     /// How many changes were applied after the entry at `index`. An entry may have many changes, so
     /// this is an estimate.
-    pub fn changes_after(&self, index: u64) -> u64 {
+    pub fn change_count_after(&self, index: u64) -> u64 {
         let applied = self.applied_index();
         let changes = self.inner.applied.event_counts();
         changes
@@ -729,7 +730,7 @@ impl Inner {
         members_back: mpsc::UnboundedReceiver<NodeId>,
         pulse: Arc<LeaderLiveness>,
     ) -> Vec<JoinHandle<()>> {
-        let recovery = maintenance::watch_recovery(self.raft.clone(), tail, recovered);
+        let recovery = maintenance::watch_log_reapplied(self.raft.clone(), tail, recovered);
         let leadership = maintenance::watch_leadership(
             self.raft.clone(),
             self.barrier.clone(),

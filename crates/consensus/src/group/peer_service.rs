@@ -37,7 +37,7 @@ use crate::network::peers::Peers;
 use crate::network::{NetworkFactory, convert, relay};
 use crate::reads::leader_rounds::{FollowerReadRounds, FollowerVote};
 use crate::reads::leader_state::LeaderError;
-use crate::runtime::{wait_until_stopping, timeout};
+use crate::runtime::{timeout, wait_until_stopping};
 use crate::snapshot::SnapshotData;
 use crate::snapshot::incoming::{SENDER_SILENCE_TIMEOUT, next_chunk_part};
 use crate::trace;
@@ -289,7 +289,8 @@ impl PeerService {
             return Err(Status::unavailable(suspicion::SUSPECT_MESSAGE));
         }
         let last = request.last_log_id.map(|id| id.index);
-        let held = candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.last_index_stored_by(id)?)));
+        let held =
+            candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.last_index_stored_by(id)?)));
         match held {
             Some((id, held)) if last < Some(held) => {
                 Err(Status::failed_precondition(rollback_message(id, last, held)))
@@ -318,7 +319,10 @@ impl PeerService {
         let ttl = Duration::from_millis(u64::from(deadline_ms));
         let result = match timeout(ttl, self.inner.rounds.join_with_vote(vouched)).await {
             Ok(Ok(id)) => {
-                self.inner.peers.commit_notices.disable_delay_until_committed(id.index);
+                self.inner
+                    .peers
+                    .commit_notices
+                    .disable_delay_until_committed(id.index);
                 Kind::ReadLogId(convert::log_id_to_wire(&id))
             }
             Ok(Err(LeaderError::NotLeader(leader))) => Kind::NotLeader(wire::NotLeader {
@@ -503,7 +507,9 @@ impl peer_service_server::PeerService for PeerService {
             });
         // The stream must end when this node stops, because a stopping node waits for all streams
         // that it serves, and the leader keeps this one open.
-        Ok(Response::new(replies.take_until(wait_until_stopping(stopping)).boxed()))
+        Ok(Response::new(
+            replies.take_until(wait_until_stopping(stopping)).boxed(),
+        ))
     }
 
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Result<Response<wire::VoteReply>, Status> {
@@ -592,7 +598,11 @@ impl peer_service_server::PeerService for PeerService {
         let replies = relay::relay_snapshot_for_leader(factory, &self.inner.raft, request).await?;
         let fatal = self.inner.fatal.clone();
         let replies = replies.map(move |reply| check_not_failed(&fatal).and(reply));
-        self.respond_unless_failed(replies.take_until(wait_until_stopping(self.inner.stopping.clone())).boxed())
+        self.respond_unless_failed(
+            replies
+                .take_until(wait_until_stopping(self.inner.stopping.clone()))
+                .boxed(),
+        )
     }
 
     async fn transfer_leader(

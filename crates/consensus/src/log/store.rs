@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use crate::disk::entry::{self, EntryError};
 use crate::disk::{codec, keys};
 use crate::log::change_count::ChangeCountsByIndex;
-use crate::log::writer::{WriteCompletion, LogWriter};
+use crate::log::writer::{LogWriter, WriteCompletion};
 use crate::runtime::yield_to_others;
 use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
@@ -102,7 +102,10 @@ impl LogStore {
                 .map(|bytes| codec::decode::<LogId>(&bytes))
                 .transpose()
                 .map_err(io::Error::other)?;
-            let (from, to) = (keys::log_entry_key(shard, 0), keys::log_entry_key(shard, u64::MAX));
+            let (from, to) = (
+                keys::log_entry_key(shard, 0),
+                keys::log_entry_key(shard, u64::MAX),
+            );
             let end = |direction| {
                 view.scan(
                     Family::RaftLog,
@@ -120,7 +123,9 @@ impl LogStore {
                 .transpose()?;
             let first = match &purged {
                 Some(purged) => purged.index + 1,
-                None => oldest.and_then(|(key, _)| keys::parse_log_index(&key)).unwrap_or(0),
+                None => oldest
+                    .and_then(|(key, _)| keys::parse_log_index(&key))
+                    .unwrap_or(0),
             };
             // After a snapshot install, the log may be purged past its last entry. Then it is
             // empty, and the last purged log ID is the last log ID.
@@ -253,7 +258,11 @@ impl LogStore {
     /// Reads the full entry for a stub, which is an entry without its command. `ahead` buffers the
     /// following entries, which may be uncommitted, so it must not be reused for entries that are
     /// committed later.
-    pub(crate) fn read_full_entry(&self, stub: LogId, ahead: &mut VecDeque<LogEntry>) -> io::Result<LogEntry> {
+    pub(crate) fn read_full_entry(
+        &self,
+        stub: LogId,
+        ahead: &mut VecDeque<LogEntry>,
+    ) -> io::Result<LogEntry> {
         while ahead
             .pop_front_if(|next| next.log_id.index < stub.index)
             .is_some()
@@ -517,7 +526,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let mut log = self.lock();
             let op = Op::Put(Family::RaftMeta, keys::vote_key(inner.shard), value);
             if planted!("vote-not-synced") {
-                inner.writer.enqueue(room, vec![op], 0, WriteCompletion::NotAwaited)?;
+                inner
+                    .writer
+                    .enqueue(room, vec![op], 0, WriteCompletion::NotAwaited)?;
                 log.vote = Some(*vote);
                 log.promised_term = vote.leader_id.term;
                 return Ok(());
@@ -608,7 +619,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 keys::log_entry_key(inner.shard, first_gone),
                 keys::log_entry_key(inner.shard, last.index + 1),
             );
-            inner.writer.enqueue(room, vec![op], 0, WriteCompletion::NotAwaited)?;
+            inner
+                .writer
+                .enqueue(room, vec![op], 0, WriteCompletion::NotAwaited)?;
             while log
                 .tail
                 .back()

@@ -212,7 +212,8 @@ impl LogWriter {
 
     /// Number of requests that are not written yet.
     pub(crate) fn pending_requests(&self) -> u64 {
-        self.last_enqueued_ticket().saturating_sub(self.last_written_ticket())
+        self.last_enqueued_ticket()
+            .saturating_sub(self.last_written_ticket())
     }
 
     /// The ticket (queue sequence number) of the last request that was enqueued.

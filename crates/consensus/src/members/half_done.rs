@@ -168,7 +168,11 @@ async fn responsive_voters(raft: &Raft, peers: &Peers, goal: &BTreeSet<NodeId>) 
 }
 
 /// Proposes the membership that remains after the change.
-async fn propose_target_voters(raft: &Raft, goal: &TargetVoters, joint: &Option<LogId>) -> Result<String, MembershipError> {
+async fn propose_target_voters(
+    raft: &Raft,
+    goal: &TargetVoters,
+    joint: &Option<LogId>,
+) -> Result<String, MembershipError> {
     loop {
         let voters = ChangeMembers::ReplaceAllVoters(goal.voters.clone());
         let precondition = Precondition::LastMembershipLogId {

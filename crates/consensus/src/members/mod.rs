@@ -117,7 +117,7 @@ impl MembershipChange {
         deadline: Instant,
     ) -> Result<MembershipChange, MembershipError> {
         let metrics = raft.metrics().borrow_watched().clone();
-        may_change(&metrics, expected.as_deref())?;
+        check_may_change_membership(&metrics, expected.as_deref())?;
         Ok(MembershipChange {
             raft: raft.clone(),
             peers: peers.clone(),
@@ -174,9 +174,10 @@ impl MembershipChange {
         match quorum::probe_with_empty_entry(&self.raft, &self.peers.fatal, patience, both).await {
             Ok(()) => Ok(()),
             Err(QuorumError::NotLeader(leader)) => Err(MembershipError::NotLeader { leader }),
-            Err(QuorumError::Missing(missing)) => {
-                Err(quorum_at_risk_error(after, missing.restrict_to(&(&before | after))))
-            }
+            Err(QuorumError::Missing(missing)) => Err(quorum_at_risk_error(
+                after,
+                missing.restrict_to(&(&before | after)),
+            )),
         }
     }
 
@@ -203,7 +204,7 @@ impl MembershipChange {
         replaced: Option<NodeId>,
     ) -> Result<String, MembershipError> {
         match self.member_addresses(id) {
-            Some(known) if known.same_ports(&addresses) => return Ok(self.current_membership_id()),
+            Some(known) if known.has_same_addresses(&addresses) => return Ok(self.current_membership_id()),
             Some(known) => {
                 return Err(MembershipError::Refused(format!(
                     "node {id} is already a member, at {}; a node id is never reused",
@@ -239,7 +240,7 @@ impl MembershipChange {
         let Some(known) = self.member_addresses(id).cloned() else {
             return Err(MembershipError::Refused(format!("node {id} is not a member")));
         };
-        if known.same_ports(&addresses) {
+        if known.has_same_addresses(&addresses) {
             return Ok(self.current_membership_id());
         }
         if known.peer != addresses.peer {
@@ -457,7 +458,9 @@ impl MembershipChange {
             RaftError::APIError(ClientWriteError::PreconditionFailed(
                 PreconditionFailed::LastMembershipLogIdMismatch { actual, .. },
             )) => Err(MembershipError::Changed {
-                expected: self.expected.unwrap_or_else(|| format_membership_id(before.as_ref())),
+                expected: self
+                    .expected
+                    .unwrap_or_else(|| format_membership_id(before.as_ref())),
                 found: format_membership_id(actual.as_ref()),
             }),
             // The membership has changed: either this change failed after its first (joint) entry,
@@ -513,7 +516,10 @@ fn quorum_at_risk_error(after: &BTreeSet<NodeId>, missing: MissingMembers) -> Me
 
 /// Checks that this node may change the membership, and that the membership is the `expected` one.
 /// The check cannot go stale, because the proposal names this membership as its precondition.
-fn may_change(metrics: &RaftMetrics<TypeConfig>, expected: Option<&str>) -> Result<(), MembershipError> {
+fn check_may_change_membership(
+    metrics: &RaftMetrics<TypeConfig>,
+    expected: Option<&str>,
+) -> Result<(), MembershipError> {
     if metrics.current_leader != Some(metrics.id) {
         return Err(MembershipError::NotLeader {
             leader: metrics.current_leader,
@@ -734,12 +740,18 @@ mod tests {
 
     #[test]
     fn a_change_waits_for_the_end_of_the_one_before() {
-        assert_eq!(may_change(&leader_metrics(&[&[1, 2, 3]]), Some("3-7")), Ok(()));
+        assert_eq!(
+            check_may_change_membership(&leader_metrics(&[&[1, 2, 3]]), Some("3-7")),
+            Ok(())
+        );
         // Node 1's own removal was left half done, and it was elected again. It must not begin
         // another change.
         let half = leader_metrics(&[&[1, 2, 3], &[2, 3]]);
-        assert_eq!(may_change(&half, None), Err(MembershipError::Busy));
-        let changed = may_change(&half, Some("3-6"));
+        assert_eq!(
+            check_may_change_membership(&half, None),
+            Err(MembershipError::Busy)
+        );
+        let changed = check_may_change_membership(&half, Some("3-6"));
         assert!(
             matches!(changed, Err(MembershipError::Changed { .. })),
             "{changed:?}"
@@ -748,7 +760,7 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_a_member_changes_nothing() {
-        let refused = may_change(&leader_metrics(&[&[2, 3]]), None);
+        let refused = check_may_change_membership(&leader_metrics(&[&[2, 3]]), None);
         assert_eq!(refused, Err(MembershipError::NotLeader { leader: None }));
     }
 }

@@ -220,7 +220,8 @@ impl Network {
             .call(RPCTypes::AppendEntries, ttl, client.append(request))
             .await?;
         self.peers.backoff_reset.note_answer(self.target);
-        let result = convert::append_reply_from_wire(reply).map_err(|status| self.rpc_error_from_status(&status))?;
+        let result =
+            convert::append_reply_from_wire(reply).map_err(|status| self.rpc_error_from_status(&status))?;
         if let Ok(matched) = &result {
             self.note_matched(term, matched.as_ref());
         }
@@ -415,7 +416,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
             Some(Kind::Accepted(_)) => Ok(()),
             Some(Kind::VoteChanged(vote)) => Err(TransferLeaderError::VoteChanged {
                 expected: *req.from_leader(),
-                actual: convert::vote_from_wire(Some(vote)).map_err(|status| self.rpc_error_from_status(&status))?,
+                actual: convert::vote_from_wire(Some(vote))
+                    .map_err(|status| self.rpc_error_from_status(&status))?,
             }),
             Some(Kind::LogNotFlushed(actual)) => Err(TransferLeaderError::LogNotFlushed {
                 expected: req.last_log_id().copied(),

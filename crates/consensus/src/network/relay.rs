@@ -95,7 +95,11 @@ pub(crate) async fn relay_snapshot_for_leader(
 ) -> Result<BoxStream<'static, Result<wire::RelaySnapshotReply, Status>>, Status> {
     let (peers, receiver) = (&factory.peers, request.receiver);
     let vote = convert::vote_from_wire(request.vote)?;
-    let caught_up = timeout(CATCH_UP_TIMEOUT, peers.applied.wait_applied(request.last_index_min)).await;
+    let caught_up = timeout(
+        CATCH_UP_TIMEOUT,
+        peers.applied.wait_applied(request.last_index_min),
+    )
+    .await;
     caught_up.map_err(|_| Status::unavailable("it has not caught up"))?;
     let snapshot = peers.fatal.unless_failed(raft.get_snapshot()).await;
     let snapshot = snapshot.and_then(Result::ok).flatten();

@@ -79,7 +79,9 @@ impl Network {
         self.peers.deliveries.note_installed(self.target);
         self.peers.relays_failed.lock().remove(&self.target);
         let vote = match reply {
-            Some(reply) => convert::vote_from_wire(reply.vote).map_err(|status| self.rpc_error_from_status(&status))?,
+            Some(reply) => {
+                convert::vote_from_wire(reply.vote).map_err(|status| self.rpc_error_from_status(&status))?
+            }
             // The answer was lost, so assume this leader's vote. If the member had voted in a later
             // term, it would not have installed this leader's snapshot.
             None => vote,
@@ -138,7 +140,8 @@ impl Network {
             let failure = match answer {
                 Ok(answer) if answer.applied_next > last && rows_sent > 0 => return Ok(None),
                 Ok(answer) => {
-                    let start = snapshot_start_message(self.header(Duration::ZERO), vote, meta, answer.last_row);
+                    let start =
+                        snapshot_start_message(self.header(Duration::ZERO), vote, meta, answer.last_row);
                     let failure = match Box::pin(self.send_attempt(outgoing.begin_attempt(start), last)).await
                     {
                         Ok(reply) => return Ok(reply),
@@ -177,7 +180,10 @@ impl Network {
 
     /// Offers a snapshot to the member, and fails if it cannot receive one now. The check is needed
     /// because openraft keeps trying to send snapshots even to a member that is down.
-    async fn offer_snapshot(&self, offer: Option<wire::SnapshotOffer>) -> Result<wire::SnapshotProgressReply, Status> {
+    async fn offer_snapshot(
+        &self,
+        offer: Option<wire::SnapshotOffer>,
+    ) -> Result<wire::SnapshotProgressReply, Status> {
         // A node whose state differs from another voter's sends no snapshot: a member with a copy
         // of that state would count as confirming it.
         if self.peers.applied.suspicion.is_disputed() {

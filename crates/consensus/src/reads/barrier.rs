@@ -47,7 +47,7 @@ use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::LeaderError;
 use crate::reads::own_rounds::LocalReadRounds;
 use crate::reads::pace::RoundPacer;
-use crate::runtime::{SharedQueue, wait_until_stopping, timeout, timeout_at, yield_to_others};
+use crate::runtime::{SharedQueue, timeout, timeout_at, wait_until_stopping, yield_to_others};
 use crate::status::ReadPoint;
 use crate::trace;
 

@@ -31,7 +31,7 @@ use crate::group_parts::GroupParts;
 use crate::network::peers::{ChannelKind, Peers};
 use crate::network::request_stream::RequestStream;
 use crate::reads::leader_state::{LeaderError, LeaderState, RaftAccess};
-use crate::runtime::{SharedQueue, wait_until_stopping, timeout};
+use crate::runtime::{SharedQueue, timeout, wait_until_stopping};
 use crate::type_config::{LogId, StoredMembership};
 
 /// Number of ReadIndex rounds that run at once. With only one, all readers would be served together

@@ -22,12 +22,12 @@ const BULK_LOAD_LOG_POSITION: LogPosition = LogPosition {
 };
 
 /// The data directory that a bulk load fills. It belongs to no cluster yet.
-pub struct LoadTarget {
+pub struct BulkLoadTarget {
     engine: Arc<dyn Engine>,
     shard: ShardId,
 }
 
-impl LoadTarget {
+impl BulkLoadTarget {
     /// Opens the directory, and returns the progress that an interrupted load has
     /// [stored](Self::note).
     ///
@@ -38,10 +38,15 @@ impl LoadTarget {
         let noted = RestoreProgressRow::read(&*engine, shard)?
             .map(|mark| mark.load)
             .filter(|load| !load.is_empty());
-        if noted.is_none() && engine.view().get(Family::RaftMeta, &keys::identity_key())?.is_some() {
+        if noted.is_none()
+            && engine
+                .view()
+                .get(Family::RaftMeta, &keys::identity_key())?
+                .is_some()
+        {
             return Err(RestoreError::Unfinished("restore"));
         }
-        Ok((LoadTarget { engine, shard }, noted))
+        Ok((BulkLoadTarget { engine, shard }, noted))
     }
 
     /// Makes the progress of the load durable, with all earlier writes. From then on, no node

@@ -113,7 +113,10 @@ pub fn stored_entries(
     shard: ShardId,
     from: u64,
 ) -> impl Iterator<Item = Result<Bytes, EngineError>> {
-    let (from, to) = (keys::log_entry_key(shard, from), keys::log_entry_key(shard, u64::MAX));
+    let (from, to) = (
+        keys::log_entry_key(shard, from),
+        keys::log_entry_key(shard, u64::MAX),
+    );
     scan_rows(view, Family::RaftLog, &from, &to).map(|row| Ok(row?.1))
 }
 
@@ -156,7 +159,10 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
     for (from, to) in of_members {
         batch.delete_range(Family::RaftMeta, from, to);
     }
-    let (first, unapplied) = (keys::log_entry_key(shard, 0), keys::log_entry_key(shard, log.applied.index + 1));
+    let (first, unapplied) = (
+        keys::log_entry_key(shard, 0),
+        keys::log_entry_key(shard, log.applied.index + 1),
+    );
     batch.delete_range(Family::RaftLog, first, unapplied);
     batch.put(
         Family::RaftMeta,
@@ -165,7 +171,11 @@ fn new_cluster_batch(view: &dyn View, shard: ShardId, cluster: &NewCluster) -> i
     );
     for (index, payload) in (log.last.index + 1..).zip(appended) {
         let entry = LogEntry::new(log_id(term, index), payload);
-        batch.put(Family::RaftLog, keys::log_entry_key(shard, index), entry::encode(&entry));
+        batch.put(
+            Family::RaftLog,
+            keys::log_entry_key(shard, index),
+            entry::encode(&entry),
+        );
     }
     cluster.assign_directory(&mut batch, shard, term + 1);
     Ok(batch)
@@ -200,7 +210,10 @@ impl LogTail {
         for row in scan_rows(view, Family::Meta, &from, &to) {
             log.node_ids.insert(row.map_err(io::Error::other)?.0);
         }
-        let (from, to) = (keys::log_entry_key(shard, applied.index + 1), keys::log_entry_key(shard, u64::MAX));
+        let (from, to) = (
+            keys::log_entry_key(shard, applied.index + 1),
+            keys::log_entry_key(shard, u64::MAX),
+        );
         for row in scan_rows(view, Family::RaftLog, &from, &to) {
             let (_, value) = row.map_err(io::Error::other)?;
             log.add(entry::decode(&value).map_err(io::Error::other)?)?;

@@ -234,7 +234,10 @@ impl ChunkedRowScan {
                 let scan = OwnedRowScan::new(self.view.clone(), |view| view.scan_once(family, from));
                 (scan, CHUNKS_PER_SCAN)
             });
-            let own = [keys::last_applied_key(self.shard), keys::membership_key(self.shard)];
+            let own = [
+                keys::last_applied_key(self.shard),
+                keys::membership_key(self.shard),
+            ];
             let (mut rows, mut bytes) = (Vec::new(), 0);
             while let Some((key, value)) = scan.with_dependent_mut(|_, rows| rows.next()).transpose()? {
                 if family == Family::Meta && own.contains(&key) {
@@ -299,7 +302,8 @@ mod tests {
         batch.put(Family::Meta, keys::membership_key(SHARD), vec![1]);
         engine.write(batch).unwrap();
 
-        let mut walk = ChunkedRowScan::new(engine.view(), SHARD).with_family_sizes(engine.usage().unwrap().families);
+        let mut walk =
+            ChunkedRowScan::new(engine.view(), SHARD).with_family_sizes(engine.usage().unwrap().families);
         let mut seen = Vec::new();
         let mut share = walk.fraction_done();
         assert_eq!(share, 0.0);

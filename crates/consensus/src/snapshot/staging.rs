@@ -255,7 +255,12 @@ mod tests {
             }
         }
         assert_eq!(stager.rows(), 36);
-        replace_state(&*engine, stager.finish().await?, &IncomingSnapshotProgress::default()).await?;
+        replace_state(
+            &*engine,
+            stager.finish().await?,
+            &IncomingSnapshotProgress::default(),
+        )
+        .await?;
         Ok(kept as usize)
     }
 

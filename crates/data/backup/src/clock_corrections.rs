@@ -6,7 +6,7 @@
 
 use holdfast_consensus::{PointInTime, archived_command};
 use holdfast_machine::Command;
-use holdfast_storage::schema::clock::corrections_after;
+use holdfast_storage::schema::clock::corrections_after_command;
 use holdfast_types::{Corrections, Era, Millis};
 
 use crate::time::time_text;
@@ -43,7 +43,7 @@ impl LogArchive {
                 continue;
             }
             for (index, command) in self.read_commands(file, keys).await? {
-                let all = corrections_after(&command.body)
+                let all = corrections_after_command(&command.body)
                     .map_err(|error| BackupError::Invalid(error.to_string()))?;
                 // Skip a command that adds no correction: only the first correction of an era takes
                 // effect.

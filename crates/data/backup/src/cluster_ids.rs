@@ -22,7 +22,11 @@ impl Place {
     /// # Errors
     /// If the backup location cannot be reached.
     pub async fn knows(&self, cluster_id: &str) -> Result<bool, BackupError> {
-        for prefix in [RESERVED_ID_DIRECTORY_PREFIX, LOG_PREFIX, ledger::LEDGER_DIRECTORY_PREFIX] {
+        for prefix in [
+            RESERVED_ID_DIRECTORY_PREFIX,
+            LOG_PREFIX,
+            ledger::LEDGER_DIRECTORY_PREFIX,
+        ] {
             let directory = format!("{prefix}{cluster_id}");
             if self.store.find_any_file(&directory).await?.is_some() {
                 return Ok(true);
@@ -38,7 +42,7 @@ impl Place {
     ///
     /// # Errors
     /// Also fails if the backup location cannot be reached.
-    pub async fn require_unused_by_originals(&self, originals: &[String]) -> Result<(), BackupError> {
+    pub async fn require_no_files_of_originals(&self, originals: &[String]) -> Result<(), BackupError> {
         for original in originals {
             if self.knows(original).await? {
                 let (place, original) = (self.shown().to_owned(), original.clone());
@@ -71,7 +75,9 @@ impl Place {
     /// The bootstraps that have reserved this cluster ID. There is more than one only if they
     /// raced.
     pub async fn bootstraps(&self, cluster_id: &str) -> Result<Vec<BootstrapId>, BackupError> {
-        let files = self.files(&format!("{RESERVED_ID_DIRECTORY_PREFIX}{cluster_id}")).await?;
+        let files = self
+            .files(&format!("{RESERVED_ID_DIRECTORY_PREFIX}{cluster_id}"))
+            .await?;
         Ok(files
             .iter()
             .filter_map(|file| parse_reservation_file_name(file))
@@ -80,7 +86,10 @@ impl Place {
 
     /// Reserves this cluster id for a bootstrap.
     pub async fn reserve_id(&self, cluster_id: &str, founding: BootstrapId) -> Result<(), BackupError> {
-        let (directory, text) = (format!("{RESERVED_ID_DIRECTORY_PREFIX}{cluster_id}"), format!("{founding}\n"));
+        let (directory, text) = (
+            format!("{RESERVED_ID_DIRECTORY_PREFIX}{cluster_id}"),
+            format!("{founding}\n"),
+        );
         self.store
             .write(&directory, &reservation_file_name(founding), text.into())
             .await

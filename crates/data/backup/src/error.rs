@@ -231,7 +231,7 @@ impl BackupError {
 
     /// Whether the error affects only one backup, so that others in the same backup location may
     /// still be readable.
-    pub fn affects_one_backup(&self) -> bool {
+    pub fn is_limited_to_one_backup(&self) -> bool {
         matches!(
             self,
             BackupError::Damaged { .. } | BackupError::NewerFormat { .. }

@@ -31,7 +31,7 @@ pub enum Format {
 impl Format {
     /// The format for a cluster with this feature level. Below level 3, nodes of release 0.2.0 may
     /// share the backup location, and the operator may still go back to that release.
-    pub fn at_level(feature_level: u32) -> Self {
+    pub fn for_feature_level(feature_level: u32) -> Self {
         match Feature::CompressedBackups.is_available_at(feature_level) {
             false => Format::Plain,
             true => Format::Compressed,
@@ -128,7 +128,10 @@ mod tests {
 
     #[test]
     fn a_wrong_or_huge_size_is_refused() {
-        assert_eq!(FORMAT.decompress(&[zstd_frame(1_000)]).unwrap(), "x".repeat(1_000));
+        assert_eq!(
+            FORMAT.decompress(&[zstd_frame(1_000)]).unwrap(),
+            "x".repeat(1_000)
+        );
         let half = zstd_frame(UNCOMPRESSED_BYTES_MAX / 2 + 1);
         for (parts, why) in [
             (vec![zstd_frame(1 << 60)], "the limit is"),

@@ -218,7 +218,10 @@ impl Place {
         let standing = member.last_fence_attempt().and_then(FenceAttempt::active_fence);
         let known = known.filter(|known| member.successors_with_lifted_fence().all(|(id, _)| id != known));
         let found = standing.map(|one| one.cluster_id.as_str()).or(known);
-        match member.last_fence_attempt().and_then(FenceAttempt::distrust_reason) {
+        match member
+            .last_fence_attempt()
+            .and_then(FenceAttempt::distrust_reason)
+        {
             Some(why) if found.is_none() => Err(RefusalKind::State.because(why, "")),
             _ => Ok(found.map(str::to_owned)),
         }
@@ -357,7 +360,8 @@ impl Generations {
     /// The clusters that this cluster is a test copy of. `None` if it is not a copy. A replacement
     /// cluster counts as a copy once its fence on the old cluster is lifted.
     pub fn originals_of_copy(&self, cluster_id: &str) -> Option<Vec<String>> {
-        let is_lifted = |one: &&GenerationFiles| one.successors_with_lifted_fence().any(|(id, _)| id == cluster_id);
+        let is_lifted =
+            |one: &&GenerationFiles| one.successors_with_lifted_fence().any(|(id, _)| id == cluster_id);
         if self.fencing_successors().any(|one| one.cluster_id == cluster_id) {
             return None;
         }
@@ -471,7 +475,10 @@ impl Generations {
     /// The origin record that an earlier attempt to restore the cluster `new_id` has stored. A
     /// later attempt can correct only the fields that describe the restored state.
     pub fn provenance_of_earlier_attempt(&self, new_id: &str) -> Option<&Provenance> {
-        let fences = self.members.values().filter_map(|one| one.last_fence_attempt()?.active_fence());
+        let fences = self
+            .members
+            .values()
+            .filter_map(|one| one.last_fence_attempt()?.active_fence());
         let origins = self.members.values().filter_map(|one| one.origin.value());
         fences.chain(origins).find(|one| one.cluster_id == new_id)
     }

@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::copier::LedgerCopier;
 pub use self::history::LedgerHistory;
-pub use self::later::{ErasureLineage, LaterErasures, LedgerProblem, AvailableState};
+pub use self::later::{AvailableState, ErasureLineage, LaterErasures, LedgerProblem};
 pub use self::oldest_data::OldestBackupData;
 pub use self::predecessors::RelatedLedgerCursors;
 use crate::log_archive::{LogArchive, LogFile};
@@ -154,11 +154,20 @@ impl Ledger {
     }
 
     pub(crate) async fn read_end_marker(&self) -> Result<Option<EndMarker>, BackupError> {
-        let Some((text, written)) = self.place.store.read_newest(&self.directory, END_MARKER_FILE).await? else {
+        let Some((text, written)) = self
+            .place
+            .store
+            .read_newest(&self.directory, END_MARKER_FILE)
+            .await?
+        else {
             return Ok(None);
         };
-        let unreadable =
-            |error| BackupError::LedgerGap(format!("{}/{END_MARKER_FILE} cannot be read: {error}", self.directory));
+        let unreadable = |error| {
+            BackupError::LedgerGap(format!(
+                "{}/{END_MARKER_FILE} cannot be read: {error}",
+                self.directory
+            ))
+        };
         let end = serde_json::from_slice(&text).map_err(unreadable)?;
         Ok(Some(EndMarker { written, ..end }))
     }

@@ -60,13 +60,13 @@ pub use clock_corrections::ArchivedCorrections;
 pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
 pub use format::Format;
 pub use generations::{
-    BackupQuery, ChosenBackup, ClusterFamily, Fence, FenceConfirmations, Generations, LiftFenceRequest,
-    Liveness, Provenance, ClusterFileRemoval, Role, Summary,
+    BackupQuery, ChosenBackup, ClusterFamily, ClusterFileRemoval, Fence, FenceConfirmations, Generations,
+    LiftFenceRequest, Liveness, Provenance, Role, Summary,
 };
 pub use key::{Key, Keys};
 pub use ledger::{
-    ErasureLineage, LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem, OldestBackupData,
-    RelatedLedgerCursors, AvailableState,
+    AvailableState, ErasureLineage, LaterErasures, Ledger, LedgerCopier, LedgerHistory, LedgerProblem,
+    OldestBackupData, RelatedLedgerCursors,
 };
 pub use log_archive::{ContiguousLogSuffix, LogArchive, LogContent, LogFile, LogKeyCheckProgress};
 pub use manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text};

@@ -124,7 +124,11 @@ pub struct LogKeyCheckProgress {
 impl LogKeyCheckProgress {
     /// Reads the marker stored with this backup. `None`: it is missing or unreadable.
     pub async fn read(place: &Place, backup: &str) -> Option<Self> {
-        let (text, _) = place.store.read_newest(backup, KEY_CHECK_PROGRESS_FILE).await.ok()??;
+        let (text, _) = place
+            .store
+            .read_newest(backup, KEY_CHECK_PROGRESS_FILE)
+            .await
+            .ok()??;
         let (key_fingerprint, until): (_, String) = serde_json::from_slice(&text).ok()?;
         Some(LogKeyCheckProgress {
             key_fingerprint,
@@ -135,7 +139,10 @@ impl LogKeyCheckProgress {
     /// Stores this marker with a backup.
     pub async fn write(&self, place: &Place, backup: &str) -> Result<(), BackupError> {
         let text = serde_json::json!([self.key_fingerprint, self.until.name()]).to_string();
-        place.store.rewrite(backup, KEY_CHECK_PROGRESS_FILE, text.into()).await
+        place
+            .store
+            .rewrite(backup, KEY_CHECK_PROGRESS_FILE, text.into())
+            .await
     }
 }
 

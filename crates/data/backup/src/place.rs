@@ -179,7 +179,7 @@ impl Place {
             Ok(manifest) => (Some(manifest), None),
             Err(BackupError::Unfinished { .. }) => (None, None),
             Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => return Ok(None),
-            Err(error) if error.affects_one_backup() => (None, Some(error.to_string())),
+            Err(error) if error.is_limited_to_one_backup() => (None, Some(error.to_string())),
             Err(error) => return Err(error),
         };
         Ok(Some(Backup {
@@ -311,7 +311,9 @@ impl Place {
     pub async fn delete(&self, name: &str) -> Result<(), BackupError> {
         check_backup_name(name)?;
         self.delete_files(name, &[MANIFEST_FILE.into()]).await?;
-        self.store.delete_stale_partial_files(name, Duration::ZERO).await?;
+        self.store
+            .delete_stale_partial_files(name, Duration::ZERO)
+            .await?;
         for file in [RESERVATION_FILE, PROGRESS_FILE, KEY_CHECK_PROGRESS_FILE] {
             self.store.delete_versions(name, file).await?;
         }
@@ -365,11 +367,13 @@ fn parse_manifest(name: String, text: &[u8]) -> Result<Manifest, BackupError> {
         format: u64,
     }
     match serde_json::from_slice(text) {
-        Ok(Version { format: found }) if found > u64::from(FORMAT_VERSION_MAX) => Err(BackupError::NewerFormat {
-            name,
-            found,
-            known: FORMAT_VERSION_MAX,
-        }),
+        Ok(Version { format: found }) if found > u64::from(FORMAT_VERSION_MAX) => {
+            Err(BackupError::NewerFormat {
+                name,
+                found,
+                known: FORMAT_VERSION_MAX,
+            })
+        }
         _ => serde_json::from_slice(text).map_err(|error| BackupError::Damaged {
             name,
             what: format!("{MANIFEST_FILE} cannot be read: {error}"),

@@ -110,8 +110,9 @@ impl Progress {
         let mut rest = decryptor.ok()?.decrypt(0, 0, file).ok()?;
         let (manifest, kept_state): (Manifest, _) =
             serde_json::from_slice(&frames::take_part(&mut rest)?).ok()?;
-        let fits =
-            manifest.name == name && manifest.format == format::FORMAT_VERSION_MAX && manifest.shards.len() == 1;
+        let fits = manifest.name == name
+            && manifest.format == format::FORMAT_VERSION_MAX
+            && manifest.shards.len() == 1;
         fits.then_some(Progress {
             manifest,
             kept_state,
@@ -129,7 +130,7 @@ impl Place {
     /// this key, or some of its files are gone.
     pub async fn progress(&self, name: &str, key: Option<&Key>) -> Result<Option<Progress>, BackupError> {
         let file = match self.store.read_newest(name, PROGRESS_FILE).await {
-            Err(error) if error.affects_one_backup() => None,
+            Err(error) if error.is_limited_to_one_backup() => None,
             other => other?,
         };
         let (name, key) = (name.to_owned(), key.cloned());

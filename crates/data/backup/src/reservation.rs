@@ -13,7 +13,9 @@ use bytes::Bytes;
 
 use crate::BackupError;
 use crate::manifest::random_hex_token;
-use crate::place::{MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROW_FILE_PREFIX, check_backup_name};
+use crate::place::{
+    MANIFEST_FILE, PROGRESS_FILE, Place, RESERVATION_FILE, ROW_FILE_PREFIX, check_backup_name,
+};
 
 /// The name of a backup that is being written, reserved so that no other backup uses the same
 /// directory.

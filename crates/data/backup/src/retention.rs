@@ -6,7 +6,7 @@ use holdfast_types::Millis;
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::time::scheduled_backup_time;
-use crate::{BackupError, LogArchive, InitialRestrictionsRecord};
+use crate::{BackupError, InitialRestrictionsRecord, LogArchive};
 
 /// An interrupted backup is deleted if nothing was written to it for this long: a day.
 const BACKUP_ABANDONED_AFTER_MS: u64 = 86_400_000;
@@ -57,7 +57,7 @@ pub async fn delete_expired(
             }
             // Another cluster's backup, or a directory that is no backup.
             Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
-            Err(error) if error.affects_one_backup() => unreadable.push((name, error)),
+            Err(error) if error.is_limited_to_one_backup() => unreadable.push((name, error)),
             Err(error) => return Err(error),
         }
     }
@@ -95,7 +95,10 @@ pub async fn delete_expired(
         needed_from = needed_from.min(keep_from);
         // Delete the initial restrictions record before the log. It has personal data, but erasure
         // receipts check only the age of the archived log.
-        if let Err(error) = InitialRestrictionsRecord::new(place, cluster_id).delete_before(keep_from).await {
+        if let Err(error) = InitialRestrictionsRecord::new(place, cluster_id)
+            .delete_before(keep_from)
+            .await
+        {
             deletion.problems.push(error);
             return Ok(deletion);
         }

@@ -168,7 +168,10 @@ mod tests {
         let attempt = async |byte: u8, finishes: bool| {
             let mut writer = start.begin(None, Millis(5)).await.unwrap();
             for _ in 0..3 {
-                writer.add(vec![byte; FILE_FLUSH_THRESHOLD_BYTES].into()).await.unwrap();
+                writer
+                    .add(vec![byte; FILE_FLUSH_THRESHOLD_BYTES].into())
+                    .await
+                    .unwrap();
             }
             if finishes {
                 writer.finish().await.unwrap();

@@ -317,8 +317,16 @@ impl Store {
 
     /// Deletes the partial files of writers that were killed at least `age` ago. Only folders have
     /// such files, and no listing shows them.
-    pub(crate) async fn delete_stale_partial_files(&self, directory: &str, age: Duration) -> Result<(), BackupError> {
-        let deleted = self.opened.medium.delete_stale_partial_files(directory, age).await;
+    pub(crate) async fn delete_stale_partial_files(
+        &self,
+        directory: &str,
+        age: Duration,
+    ) -> Result<(), BackupError> {
+        let deleted = self
+            .opened
+            .medium
+            .delete_stale_partial_files(directory, age)
+            .await;
         deleted.map_err(|source| self.request_error(&format!("delete in {directory}"), source))
     }
 

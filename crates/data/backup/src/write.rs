@@ -89,7 +89,7 @@ type PieceStream<'s, T, E> = BoxStream<'s, Result<BookmarkedPiece<T>, E>>;
 impl<'r> Writer<'r> {
     /// Begins to write the backup with this name.
     pub fn begin(reserved: &'r Reservation<'r>, source: Source, key: Option<&Key>) -> Self {
-        let format = Format::at_level(source.feature_level);
+        let format = Format::for_feature_level(source.feature_level);
         let shard = ShardCopy {
             shard: source.shard,
             log_index: source.log_index,
@@ -160,7 +160,8 @@ impl<'r> Writer<'r> {
         let (workers, shard) = (&reserved.place.workers, &manifest.shards[0]);
         let format = Format::from_number(manifest.format);
         let cipher = self.key.as_ref().zip(manifest.encryption.as_ref());
-        let cipher = cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.associated_data())));
+        let cipher =
+            cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.associated_data())));
         let mut recorded = shard.files.len();
 
         let chunks = verify_chunks(chunks.boxed(), self.progress.bookmark.clone(), workers);
@@ -283,7 +284,10 @@ fn compress_chunks<'s, E: Send + 's>(
 }
 
 /// Batches chunks into files. `bytes` is the size of the files before them.
-fn batch_chunks_into_files<'s, E: Send + 's>(chunks: PieceStream<'s, Bytes, E>, bytes: u64) -> PieceStream<'s, Vec<Bytes>, E> {
+fn batch_chunks_into_files<'s, E: Send + 's>(
+    chunks: PieceStream<'s, Bytes, E>,
+    bytes: u64,
+) -> PieceStream<'s, Vec<Bytes>, E> {
     let files = stream::try_unfold((chunks, bytes), |(mut chunks, mut bytes)| async move {
         let full = bytes + (bytes / 8).clamp(FILE_BYTES_RANGE.0, FILE_BYTES_RANGE.1);
         let mut content = Vec::new();

@@ -11,7 +11,8 @@ mod seen;
 use std::collections::HashMap;
 
 use holdfast_accounts::{
-    Context, EvaluateError, Evaluation, ImportEdit, ImportMode, Operation, Outcome, Plan, Request, evaluate,
+    Context, EvaluateError, Evaluation, ExistingAccountEdit, ImportMode, Operation, Outcome, Plan, Request,
+    evaluate,
 };
 use holdfast_client::{new_request_id, v1};
 use holdfast_formats::Error;
@@ -234,7 +235,7 @@ impl SimulatedCluster {
         // If the existing accounts could not be read from the cluster, check each line as if it
         // created a new account.
         if let (None, Operation::Import { mode, edit, .. }) = (&self.stored, &mut request.operation) {
-            (*mode, *edit) = (ImportMode::Create, ImportEdit::default());
+            (*mode, *edit) = (ImportMode::Create, ExistingAccountEdit::default());
         }
         self.seen.stored = self
             .stored

@@ -7,7 +7,7 @@ use clap::builder::PossibleValue;
 use clap::{Args, ValueEnum};
 use holdfast_client::v1;
 use holdfast_formats::Error;
-use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, SourceProgram, Service};
+use holdfast_formats::providers::{Mapping, Origin, PROGRAMS, Service, SourceProgram};
 use holdfast_formats::read::Records;
 use holdfast_formats::text::NamedEncoding;
 

@@ -105,7 +105,9 @@ impl Input {
         let (name, bytes) = text::open(file)?;
         let records = Records::from_reader(name, filter(bytes), *encoding, self.origin.clone());
         let records = records.map_err(|error| add_user_options_to_hint(error, file, std::env::args_os()))?;
-        self.reading.mode.check_suits_csv_table(records, self.reading.replace)
+        self.reading
+            .mode
+            .check_suits_csv_table(records, self.reading.replace)
     }
 
     /// The unit in which records are numbered in messages: `line` or `item`.

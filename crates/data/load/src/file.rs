@@ -16,7 +16,7 @@ use holdfast_import::{
 use holdfast_wire::convert::realms;
 use parking_lot::Mutex;
 
-use self::digest::{InputDigest, InputPrefix, DigestCheckingReader};
+use self::digest::{DigestCheckingReader, InputDigest, InputPrefix};
 use crate::load::{Load, LoadDirectory, ResumeParameters};
 use crate::reading::{Batch, Line};
 use crate::sorter::Sorter;
@@ -219,7 +219,11 @@ fn discard_load_if_mapped_field_unseen(load: &Load<'_>, mapping: &Mapping) -> Re
         .or_else(|error| load.discard_progress().and(Err(error.into())))
 }
 
-fn finish_and_report_lines(load: &Load<'_>, conversion: &ConversionSettings, report: &mut Report) -> Result<()> {
+fn finish_and_report_lines(
+    load: &Load<'_>,
+    conversion: &ConversionSettings,
+    report: &mut Report,
+) -> Result<()> {
     let mut repeats = conversion.duplicate_user_checker();
     load.run_final_stages(|settling, line| {
         let (mut pending, text) = blocks::decode::<PendingRecord>(&line.note)?;

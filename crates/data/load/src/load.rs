@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use holdfast_client::{new_request_id, v1};
-use holdfast_consensus::LoadTarget;
+use holdfast_consensus::BulkLoadTarget;
 use holdfast_import::Summary;
 use holdfast_machine::{FEATURE_LEVEL, State, Write};
 use holdfast_storage::engine::Batch;
@@ -60,14 +60,14 @@ pub(crate) struct InputPosition {
 /// A data directory that a load may fill.
 pub(crate) struct LoadDirectory<'o> {
     params: &'o LoadParams,
-    target: LoadTarget,
+    target: BulkLoadTarget,
     earlier: Option<Checkpoint>,
 }
 
 /// A load in progress.
 pub(crate) struct Load<'o> {
     pub(crate) params: &'o LoadParams,
-    target: LoadTarget,
+    target: BulkLoadTarget,
     pub(crate) checkpoint: Mutex<Checkpoint>,
     pub(crate) evaluator: Evaluator,
     pub(crate) spill: SpillFiles,
@@ -80,7 +80,7 @@ const SPILL_KEY_ASSOCIATED_DATA: &[u8] = b"load";
 
 impl<'o> LoadDirectory<'o> {
     pub(crate) fn open(params: &'o LoadParams) -> Result<Self> {
-        let (target, noted) = LoadTarget::open(params.engine.clone(), SHARD)?;
+        let (target, noted) = BulkLoadTarget::open(params.engine.clone(), SHARD)?;
         let decode = |noted: Vec<u8>| match blocks::decode::<&str>(&noted)? {
             (CURRENT_RELEASE, rest) => Ok(blocks::decode::<Checkpoint>(rest)?.0),
             (other, _) => Err(Error::Changed(format!("the release (it was {other})"))),
@@ -133,7 +133,11 @@ impl<'o> LoadDirectory<'o> {
                     .seal(id, SPILL_KEY_ASSOCIATED_DATA, &key)
                     .expect("the data key is open")
             }
-            Some(id) => key = ring.open(id, SPILL_KEY_ASSOCIATED_DATA, &key).map_err(Error::damaged)?,
+            Some(id) => {
+                key = ring
+                    .open(id, SPILL_KEY_ASSOCIATED_DATA, &key)
+                    .map_err(Error::damaged)?
+            }
             None => {}
         }
         let key = key[..].try_into().map_err(Error::damaged)?;
@@ -183,7 +187,7 @@ impl Checkpoint {
         })
     }
 
-    fn store(&self, params: &LoadParams, target: &LoadTarget) -> Result<()> {
+    fn store(&self, params: &LoadParams, target: &BulkLoadTarget) -> Result<()> {
         Ok(params
             .runtime
             .block_on(target.note(blocks::encode(&(CURRENT_RELEASE, self))))?)

@@ -128,7 +128,10 @@ impl Load<'_> {
         };
         let (began, mut unsynced) = (Instant::now(), None);
         while !is_read {
-            let end = Instant::now() + (began.elapsed() / 4).min(CHECKPOINT_INTERVAL_MAX).max(limits.round);
+            let end = Instant::now()
+                + (began.elapsed() / 4)
+                    .min(CHECKPOINT_INTERVAL_MAX)
+                    .max(limits.round);
             let (is_first, is_synced, mut is_over) = (unsynced.is_none(), AtomicBool::new(false), false);
             let round = std::iter::from_fn(|| {
                 let next = (!is_over).then(|| batches.next())?;

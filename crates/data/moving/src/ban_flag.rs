@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_client::v1;
 use holdfast_formats::providers::ConvertedSourceRow;
 
-use crate::put_back::{self, PutBackStatement, PutBackArguments};
+use crate::put_back::{self, PutBackArguments, PutBackStatement};
 use crate::restrictions::{
     BAN_CODE_PATH, BAN_EXPIRY_PATH, RESTRICTIONS_PATH, active_bans, ban_codes, expiry_ms, is_lockout,
     restrictions_of_row,

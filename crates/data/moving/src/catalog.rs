@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use holdfast_sinks::Error;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::unqueued::{TIMELINE_FINGERPRINT_KEY, fingerprints, unlisted_table_errors, volatility_warnings};
+pub(crate) use self::unqueued::{
+    TIMELINE_FINGERPRINT_KEY, fingerprints, unlisted_table_errors, volatility_warnings,
+};
 use crate::RetryableResult;
 use crate::settings::Settings;
 
@@ -36,7 +38,10 @@ pub(crate) struct Table {
 }
 
 /// The tables that the settings list, except those without a column for the user's ID.
-pub(crate) async fn tables_listed_in_settings(db: &Client, settings: &Settings) -> RetryableResult<Vec<Table>> {
+pub(crate) async fn tables_listed_in_settings(
+    db: &Client,
+    settings: &Settings,
+) -> RetryableResult<Vec<Table>> {
     let sql = "SELECT format('%s.%I', relnamespace::regnamespace, relname),
                       EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indkey[0] = attnum)
                FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
@@ -272,7 +277,10 @@ pub(crate) async fn foreign_key_warnings(db: &Client, settings: &Settings) -> Re
 }
 
 /// A warning for each listed table with columns that the view does not read.
-pub(crate) async fn warnings_for_columns_outside_view(db: &Client, settings: &Settings) -> RetryableResult<Vec<String>> {
+pub(crate) async fn warnings_for_columns_outside_view(
+    db: &Client,
+    settings: &Settings,
+) -> RetryableResult<Vec<String>> {
     let query = "
         SELECT format('after the switch, the fence also refuses writes to these columns of %s, which the view '
                       'does not read: %s', attrelid::regclass, string_agg(quote_ident(attname), ', ' ORDER BY attnum))

@@ -143,7 +143,9 @@ impl Move {
 
     /// The warnings that follow from PostgreSQL's system catalog.
     async fn catalog_warnings(&self, db: &Client) -> RetryableResult<Vec<String>> {
-        let tables = catalog::tables_listed_in_settings(db, &self.settings).await?.into_iter();
+        let tables = catalog::tables_listed_in_settings(db, &self.settings)
+            .await?
+            .into_iter();
         let mut all: Vec<String> = tables
             .filter(|table| !table.has_index)
             .map(|table| {
@@ -168,8 +170,8 @@ impl Move {
     async fn draft_mapping(&self, db: &Client) -> RetryableResult<()> {
         let columns = ViewColumns::read(db, &self.settings).await?;
         let rules = self.get_realm().await?.config.unwrap_or_default();
-        let guess =
-            providers::SqlViewLayout::new(&Mapping::default(), &columns.names, &rules).map_err(view::mapping_error)?;
+        let guess = providers::SqlViewLayout::new(&Mapping::default(), &columns.names, &rules)
+            .map_err(view::mapping_error)?;
         let mut mapping_stats = guess.mapping_stats();
         let rows = match View::new(&columns, Mapping::default(), &self.settings, &rules) {
             Ok(view) => view.read_page_rows(db, None).await?.0.read,

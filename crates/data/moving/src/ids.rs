@@ -18,7 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
-use self::origins::{Column, ColumnReference, EqualityComparison, FromItemSource, ComparisonsAndFromItems, ViewQueries};
+use self::origins::{
+    Column, ColumnReference, ComparisonsAndFromItems, EqualityComparison, FromItemSource, ViewQueries,
+};
 use self::tree::NodeTree;
 use crate::catalog::{self, Schema, TableColumn};
 use crate::settings::Settings;
@@ -109,7 +111,11 @@ struct IdColumnEvidence<'s> {
 }
 
 impl<'s> IdColumnEvidence<'s> {
-    fn new(schema: &'s Schema, origins: &BTreeSet<ColumnReference>, found: &ComparisonsAndFromItems<'_>) -> Self {
+    fn new(
+        schema: &'s Schema,
+        origins: &BTreeSet<ColumnReference>,
+        found: &ComparisonsAndFromItems<'_>,
+    ) -> Self {
         let named = |(one, other): &(Column, Column)| schema.columns.get(one).zip(schema.columns.get(other));
         let of_reads =
             |(one, other): (ColumnReference, ColumnReference)| named(&one.column.zip(other.column)?);

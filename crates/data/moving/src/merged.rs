@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::{Problem, ProblemCause, ProblemColumnsSql, KIND_UNREADABLE};
+use crate::problems::{KIND_UNREADABLE, Problem, ProblemCause, ProblemColumnsSql};
 use crate::session::Session;
 
 const MERGED_PROBLEM_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \

@@ -99,7 +99,10 @@ pub(crate) fn from_results(users: &Users, results: &ImportResults) -> Vec<Proble
                     true => differing_paths(result),
                     false => format!("{}, {UNCONVERTED_PSEUDO_PATH}", differing_paths(result)),
                 }),
-                ..new(KIND_DIFFERS, describe_rejection_and_losses(Some(differing_paths(result)), user))
+                ..new(
+                    KIND_DIFFERS,
+                    describe_rejection_and_losses(Some(differing_paths(result)), user),
+                )
             },
             (User::Present(user), Some(result)) => Problem {
                 cause: (result.reason() == v1::Reason::CredentialExists)

@@ -6,7 +6,7 @@
 
 use holdfast_client::v1::AccountState::{Deleted, Merged};
 
-use crate::problems::{NEVER_RETRY_TIME_SQL, KIND_PURGED};
+use crate::problems::{KIND_PURGED, NEVER_RETRY_TIME_SQL};
 use crate::session::Session;
 use crate::{RetryableResult, hidden, queue};
 

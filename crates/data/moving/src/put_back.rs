@@ -152,7 +152,10 @@ fn has_unconverted_credentials(row: &User, secrets: &v1::AccountSecrets) -> bool
 
 /// If the password is unchanged, replaces its hash with the row's original text, and returns that.
 /// The old service may not understand Holdfast's normalized format.
-fn restore_row_hash_if_unchanged(secrets: &mut v1::AccountSecrets, row: &ConvertedSourceRow) -> Option<Secret<String>> {
+fn restore_row_hash_if_unchanged(
+    secrets: &mut v1::AccountSecrets,
+    row: &ConvertedSourceRow,
+) -> Option<Secret<String>> {
     let converted = password_hash(row.item.secrets.as_ref()?)?;
     let stored = secrets
         .credentials

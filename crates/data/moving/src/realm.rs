@@ -155,11 +155,18 @@ impl Move {
     }
 
     /// Fails if a move to this realm is finished. The source may be a standby that has missed that.
-    pub(crate) async fn require_move_not_finished(&self, state: &State, realm: &v1::Realm) -> RetryableResult<()> {
+    pub(crate) async fn require_move_not_finished(
+        &self,
+        state: &State,
+        realm: &v1::Realm,
+    ) -> RetryableResult<()> {
         if realm.mirror.is_some() || !self.was_switch_ever_attempted().await? {
             return Ok(());
         }
-        let (id, source) = (self.realm.trim_start_matches("realms/"), state.mirror_source_name());
+        let (id, source) = (
+            self.realm.trim_start_matches("realms/"),
+            state.mirror_source_name(),
+        );
         Err(refusal(
             format!(
                 "{} takes the writes, and is no longer the mirror of this move",

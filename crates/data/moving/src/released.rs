@@ -135,7 +135,9 @@ impl Session<'_> {
                 // The view may also hide a user who is not deleted, and this change may make the
                 // row visible again. So a hidden row counts only if the account was deleted or
                 // missing.
-                User::Absent { .. } => hidden.contains(id) && (is_revived || account_was_absent_before(change)),
+                User::Absent { .. } => {
+                    hidden.contains(id) && (is_revived || account_was_absent_before(change))
+                }
             };
             marked.extend(is_soft_deleted.then(|| id.clone()));
         }

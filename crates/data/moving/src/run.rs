@@ -392,7 +392,8 @@ impl Session<'_> {
         // Treat rows that the view hides as soft-deleted, so that their stored problems are not
         // cleared.
         hidden::mark_hidden_users_soft_deleted(self.db, &mut users).await?;
-        self.correct_problem_kinds(&users, &mut found, is_switched).await?;
+        self.correct_problem_kinds(&users, &mut found, is_switched)
+            .await?;
         Box::pin(self.mark_problems_caused_by_merge(&mut found)).await?;
         problems::store(self.db, &users, &found, false).await?;
         // Do not end the protection of rows that lag behind their accounts. Some of their fields
@@ -406,7 +407,8 @@ impl Session<'_> {
         let earlier = State::read(self.db).await?.conversion_id;
         // A `run` of an earlier release has stored its problems without the column `cause`.
         if self.setup == SetupVersion::Current
-            && earlier.is_some_and(|conversion_id| !conversion_id.ends_with(CONVERSION_ID_PROTECTED_LIST_SUFFIX))
+            && earlier
+                .is_some_and(|conversion_id| !conversion_id.ends_with(CONVERSION_ID_PROTECTED_LIST_SUFFIX))
         {
             released::migrate_problems(self.db).await?;
         }

@@ -90,7 +90,10 @@ impl Move {
         Ok(session)
     }
 
-    pub(crate) async fn session_without_id_check<'m>(&'m self, db: &'m Client) -> RetryableResult<Session<'m>> {
+    pub(crate) async fn session_without_id_check<'m>(
+        &'m self,
+        db: &'m Client,
+    ) -> RetryableResult<Session<'m>> {
         let rules = self.get_realm().await?.config.unwrap_or_default();
         self.session_with_rules(db, &rules).await
     }

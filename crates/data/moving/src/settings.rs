@@ -58,7 +58,11 @@ impl Settings {
         if settings.tables.is_empty() {
             return Err("[tables] needs each table of the view, with the column of the user's ID".to_owned());
         }
-        if let Some(field) = settings.accept.iter().find(|field| !is_path_allowed_to_differ(field)) {
+        if let Some(field) = settings
+            .accept
+            .iter()
+            .find(|field| !is_path_allowed_to_differ(field))
+        {
             return Err(format!(
                 "accept: `{field}` cannot be accepted for all users; these can: attributes.NAME {PATHS_ALLOWED_TO_DIFFER}"
             ));

@@ -156,7 +156,8 @@ impl Move {
         let of_row = row.secrets.iter().flat_map(|secrets| &secrets.consents);
         for purpose in BTreeSet::from_iter(of_row.clone().map(|one| &one.purpose)) {
             let decisions = of_row.clone().filter(|one| one.purpose == *purpose);
-            let Some(last) = decisions.max_by_key(|one| (one.time.map(timestamp_sort_key), !one.granted)) else {
+            let Some(last) = decisions.max_by_key(|one| (one.time.map(timestamp_sort_key), !one.granted))
+            else {
                 continue;
             };
             let is_withdrawn = own_times.contains_key(purpose) && !own.granted_purposes.contains(purpose);

@@ -137,8 +137,8 @@ impl Session<'_> {
     pub(crate) async fn why_unverified(&self, state: &State) -> RetryableResult<Option<String>> {
         // After the switch, a failover is harmless. A standby that lacks changes also has an older
         // feed cursor, so those changes are replicated again.
-        let harmless =
-            matches!(state.phase, Phase::Switched | Phase::Closing).then_some(catalog::TIMELINE_FINGERPRINT_KEY);
+        let harmless = matches!(state.phase, Phase::Switched | Phase::Closing)
+            .then_some(catalog::TIMELINE_FINGERPRINT_KEY);
         Ok(why_unverified(
             state.verified_with.as_deref(),
             &self.fingerprints().await?,

@@ -169,11 +169,17 @@ impl Move {
 
     /// Fails if the realm may have a change that the source lacks, as after `back --force`.
     async fn require_source_up_to_date(&self, db: &Client, state: &State) -> RetryableResult<()> {
-        if state.target.is_some() && state.verified_with.is_none() && self.was_switch_ever_attempted().await? {
+        if state.target.is_some() && state.verified_with.is_none() && self.was_switch_ever_attempted().await?
+        {
             return Err(refusal(REALM_MAY_BE_NEWER_MESSAGE, VERIFY_HINT));
         }
         if state.target.is_some() {
-            Box::pin(self.session_without_id_check(db).await?.report_rows_of_purged_accounts()).await?;
+            Box::pin(
+                self.session_without_id_check(db)
+                    .await?
+                    .report_rows_of_purged_accounts(),
+            )
+            .await?;
         }
         problems::OpenProblems::read_where_account_may_be_newer(db)
             .await?

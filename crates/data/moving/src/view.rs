@@ -188,7 +188,8 @@ impl View {
         settings: &Settings,
         rules: &v1::RealmConfig,
     ) -> RetryableResult<Self> {
-        let converter = providers::SqlViewLayout::new(&mapping, &columns.names, rules).map_err(mapping_error)?;
+        let converter =
+            providers::SqlViewLayout::new(&mapping, &columns.names, rules).map_err(mapping_error)?;
         let id_at = converter
             .id_column()
             .ok_or_else(|| Error::invalid("no column is mapped to account_id"))?;

@@ -10,8 +10,10 @@ use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted,
 use holdfast_sinks::AttemptError;
 use tokio_postgres::Client;
 
-use crate::problems::{self, KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql, KIND_UNREADABLE};
-use crate::protected::{self, RowProtection, ProtectionReason, ProtectionsByUser};
+use crate::problems::{
+    self, KIND_DIFFERS, KIND_UNREADABLE, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql,
+};
+use crate::protected::{self, ProtectionReason, ProtectionsByUser, RowProtection};
 use crate::released::SetupVersion;
 use crate::session::Session;
 use crate::view::{User, Users};
@@ -44,8 +46,11 @@ pub(crate) async fn reopen_problems(
             .await?
             .has_cause_sql(ProblemCause::BecameUnreadable)
     );
-    db.execute(&sql, &[&changed, &withheld, &KIND_UNREADABLE, &NEVER_COPIED_DETAIL])
-        .await?;
+    db.execute(
+        &sql,
+        &[&changed, &withheld, &KIND_UNREADABLE, &NEVER_COPIED_DETAIL],
+    )
+    .await?;
     Ok(())
 }
 
@@ -103,9 +108,11 @@ impl Session<'_> {
         for problem in found {
             let (id, detail) = (&problem.user_id, &problem.detail);
             *problem = match unread.contains(id) {
-                true if problem.kind == KIND_DIFFERS => {
-                    Problem::new(id, KIND_UNREADABLE, format!("{NEVER_COPIED_DETAIL} (differs: {detail})"))
-                }
+                true if problem.kind == KIND_DIFFERS => Problem::new(
+                    id,
+                    KIND_UNREADABLE,
+                    format!("{NEVER_COPIED_DETAIL} (differs: {detail})"),
+                ),
                 false if problem.is_uncopied() && is_switched => Problem {
                     cause: Some(ProblemCause::BecameUnreadable),
                     ..Problem::new(

@@ -93,11 +93,14 @@ async fn archive_remaining_ledger_and_log(
         .await
         .map_err(local_error)?;
     let (view, state, ledger) = (whole.view(), whole.state(), Ledger::new(place, &id));
-    ledger.append_uncopied_entries(&*view, state.stamp.millis(), keys).await?;
+    ledger
+        .append_uncopied_entries(&*view, state.stamp.millis(), keys)
+        .await?;
     archive_remaining_log(&archive, &*view, state, keys).await?;
     let end = archive.newest(Some(&end), 0).await?.unwrap_or(end);
     let last = survivor.last_log;
-    if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_entries_of_state(&*view).await? {
+    if (end.last_term, end.last) < (last.term, last.index) || !ledger.has_all_entries_of_state(&*view).await?
+    {
         return Err(RefusalKind::State.because(
             format!(
                 "{} ends with other entries than node {} has",
@@ -135,7 +138,10 @@ pub(crate) async fn archive_remaining_log(
     };
     let own = archive.encryption(&end).await.ok().flatten();
     let own = own.and_then(|one| keys.with_fingerprint(&one.key_fingerprint?));
-    let (key, format) = (own.or(keys.keys.first()), Format::at_level(state.feature_level));
+    let (key, format) = (
+        own.or(keys.keys.first()),
+        Format::for_feature_level(state.feature_level),
+    );
     while let Some((file, mut content)) = build_next_log_file(view, &end)? {
         let is_last = stored_entries(view, SHARD, file.last + 1).next().is_none();
         content.state_digest = is_last.then_some(state.digest);

@@ -3,7 +3,7 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use holdfast_accounts::{Reinstatement, Versioned};
+use holdfast_accounts::{ChangesToReapply, Versioned};
 use holdfast_storage::engine::{Direction, EngineError, View};
 use holdfast_storage::schema::{account, realm};
 use holdfast_types::{
@@ -13,9 +13,9 @@ use holdfast_types::{
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, MergeGroupState, MergeGroup, SharedRealm, Step, claim_key, has_restriction_at_least_as_long,
-    has_same_secret, is_secret_still_accepted, last_recovery_code_use, latest_change_per_author,
-    recovery_code_use_times,
+    AccountHistory, Action, Author, MergeGroup, MergeGroupState, SharedRealm, Step, claim_key,
+    has_restriction_at_least_as_long, has_same_secret, is_secret_still_accepted, last_recovery_code_use,
+    latest_change_per_author, recovery_code_use_times,
 };
 use crate::sparing::ExemptedChanges;
 
@@ -97,7 +97,7 @@ impl Finding {
     /// The change that makes the restored account as safe as its latest version. A restore does not
     /// copy newer secrets. So the change also restricts the account if a secret was replaced, or if
     /// the account would lose its last second factor.
-    pub fn repair(&self, now: Millis) -> Option<Reinstatement> {
+    pub fn repair(&self, now: Millis) -> Option<ChangesToReapply> {
         let outdated = Restriction {
             code: CREDENTIALS_OUTDATED_RESTRICTION.into(),
             create_time: now,
@@ -108,9 +108,9 @@ impl Finding {
         let (restriction, revoked) = match (self.change, &self.part) {
             (Change::Added | Change::Lifted, _) => return None,
             (_, Some(Part::Identifier(one))) => {
-                return Some(Reinstatement {
+                return Some(ChangesToReapply {
                     removed: vec![one.canonical.clone()],
-                    ..Reinstatement::default()
+                    ..ChangesToReapply::default()
                 });
             }
             (_, Some(Part::Restriction(one))) => (Some(one.clone()), None),
@@ -120,10 +120,10 @@ impl Finding {
             ),
             (_, None) => (Some(outdated), None),
         };
-        Some(Reinstatement {
+        Some(ChangesToReapply {
             restrictions: Vec::from_iter(restriction),
             revoked: Vec::from_iter(revoked),
-            ..Reinstatement::default()
+            ..ChangesToReapply::default()
         })
     }
 }
@@ -350,14 +350,18 @@ impl<'t> AccountComparison<'t> {
         let first = self
             .group
             .initial_state(|id| self.history.restrictions_in_view(view, self.realm, id))?;
-        let last = self.group.final_state(&first, starts, MergeGroupState::apply_step);
+        let last = self
+            .group
+            .final_state(&first, starts, MergeGroupState::apply_step);
         let real = match self.merged.is_some() && *last.final_merge_survivor(id) == self.restored.id {
             // The survivor of the merge is compared separately.
             true => Vec::new(),
             false => last.restrictions(id),
         };
         let wanted = self.group.restrictions(id, &real, &first, starts);
-        let mistakes = real.iter().filter(|one| !has_restriction_at_least_as_long(&wanted, one));
+        let mistakes = real
+            .iter()
+            .filter(|one| !has_restriction_at_least_as_long(&wanted, one));
         let all = wanted
             .iter()
             .map(|one| (one, false))
@@ -370,10 +374,9 @@ impl<'t> AccountComparison<'t> {
             all.filter(|(new, _)| new.is_in_force(now) && !has_restriction_at_least_as_long(restored, new))
         {
             let steps = || self.group.steps().filter(|step| step.is_spared == is_spared);
-            let attribution = Attribution::from_steps(
-                steps().filter(|step| step.imposed_restriction(&new.code).is_some()),
-            )
-            .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
+            let attribution =
+                Attribution::from_steps(steps().filter(|step| step.imposed_restriction(&new.code).is_some()))
+                    .or_else(|| Attribution::from_steps(steps().filter(|step| is_merge(step))));
             let authors = attribution.unwrap_or_default().authors;
             name(Change::Restricted, new, Attribution { authors, is_spared });
         }

@@ -21,7 +21,7 @@ mod withdrawals;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{DueAction, Reinstatement, Versioned, View as _};
+use holdfast_accounts::{ChangesToReapply, DueAction, Versioned, View as _};
 use holdfast_backup::{BackupError, LaterErasures};
 use holdfast_consensus::AmendableState;
 use holdfast_keys::Keyring;
@@ -34,7 +34,7 @@ use holdfast_types::{
     Erasure, Feature, Millis, Realm, RealmNumber,
 };
 
-pub(crate) use self::exemptions::{Exemption, ErasureStatesBeforeSparing};
+pub(crate) use self::exemptions::{ErasureStatesBeforeSparing, Exemption};
 use self::final_states::{FinalErasureStates, parse_subjects, resource_name};
 pub use self::losses::{ErasureToReapply, losses};
 use self::realm_writer::{Edit, RealmWriter};
@@ -143,7 +143,7 @@ impl ErasureReplay<'_> {
         state: &mut AmendableState,
         realm: &Arc<Versioned<Realm>>,
         account: &AccountId,
-        change: Reinstatement,
+        change: ChangesToReapply,
     ) -> Result<(), BackupError> {
         let protected = async {
             if !state.state().has(Feature::Lifecycle) {
@@ -314,9 +314,9 @@ impl ErasureReplay<'_> {
             repeated.postponed += count;
             for account in accounts {
                 let stored = RowView::new(state.view(), realm.clone()).account_header(&account)?;
-                let change = Reinstatement {
+                let change = ChangesToReapply {
                     deletion: stored.map(|row| row.value.deletion.map(put_off)),
-                    ..Reinstatement::default()
+                    ..ChangesToReapply::default()
                 };
                 RealmWriter::new(self, state, &realm)
                     .apply_edit(Edit::Reinstate(account, change), Millis(0), repeated)

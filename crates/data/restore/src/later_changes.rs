@@ -21,7 +21,7 @@ use crate::erasures::ErasureReplay;
 use crate::log_reader::LogReader;
 use crate::options::RestoreHost;
 use crate::preflight::Preflight;
-use crate::report::{ArchiveEnd, Changes};
+use crate::report::{Changes, LogArchiveCompleteness};
 
 /// The changes after a restored state, as far as the logs have been read.
 pub(crate) struct LaterChanges<'a> {
@@ -87,7 +87,11 @@ impl<'a> LaterChanges<'a> {
     /// Notes that the state may not have applied the last log entries up to its position, so that
     /// the log readers cannot verify it against archived digests.
     pub(crate) fn with_possibly_unapplied_entries(mut self) -> Self {
-        self.logs = self.logs.into_iter().map(LogReader::with_possibly_unapplied_entries).collect();
+        self.logs = self
+            .logs
+            .into_iter()
+            .map(LogReader::with_possibly_unapplied_entries)
+            .collect();
         self
     }
 
@@ -111,7 +115,9 @@ impl<'a> LaterChanges<'a> {
                 // earlier point in time may still use them.
                 history.unwrap_data_keys(&self.preflight.metadata.meta).await?;
                 for (at, log) in self.logs.iter().enumerate().skip(1) {
-                    if !Box::pin(self.read_initial_restrictions(&mut history, at, log.cluster_id(), host)).await? {
+                    if !Box::pin(self.read_initial_restrictions(&mut history, at, log.cluster_id(), host))
+                        .await?
+                    {
                         break;
                     }
                     history.stored_starts = at;
@@ -167,7 +173,7 @@ impl<'a> LaterChanges<'a> {
         &mut self,
         view: Arc<dyn View>,
         is_known: bool,
-        ending: &ArchiveEnd,
+        ending: &LogArchiveCompleteness,
         host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
         let (options, successors) = (self.preflight.options, self.starts.len());
@@ -263,7 +269,7 @@ impl<'a> LaterChanges<'a> {
     }
 
     /// Whether the log archive of the last cluster that has run is complete.
-    async fn archive_end(&self) -> Result<ArchiveEnd, BackupError> {
+    async fn archive_end(&self) -> Result<LogArchiveCompleteness, BackupError> {
         for log in self.logs.iter().rev() {
             let id = log.cluster_id();
             let Some(life) = Liveness::find(&self.preflight.kin.places, id).await? else {
@@ -273,15 +279,15 @@ impl<'a> LaterChanges<'a> {
             let has_stop = life.stop().is_some_and(|stop| stop.log_index <= reached);
             // A successor whose backup location is lost may have acknowledged more writes.
             let is_read = log.is_archived && log.problems.is_empty() && self.preflight.kin.gaps.is_empty();
-            return Ok(ArchiveEnd {
+            return Ok(LogArchiveCompleteness {
                 cluster_id: id.to_owned(),
                 archive: log.is_archived.then(|| life.place().shown().to_owned()),
                 is_complete: is_read && self.unknown.is_empty() && (has_stop || self.fenced.contains(id)),
             });
         }
-        Ok(ArchiveEnd {
+        Ok(LogArchiveCompleteness {
             cluster_id: self.preflight.origin.cluster_id().to_owned(),
-            ..ArchiveEnd::default()
+            ..LogArchiveCompleteness::default()
         })
     }
 

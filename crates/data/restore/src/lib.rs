@@ -54,7 +54,7 @@ pub use load::{RestoreStep, restore};
 pub use newest_state::require_newest_state;
 pub use options::{Origin, Purpose, RestoreHost, RestoreOptions, RootKeyChoice};
 pub use preflight::Preflight;
-pub use report::{ArchiveEnd, Changes, EndedSessions, ErasureReport, Report};
+pub use report::{Changes, EndedSessions, ErasureReport, LogArchiveCompleteness, Report};
 pub use restoring::Restore;
 pub use root_key::open_keys;
 pub use sparing::ExemptedChanges;

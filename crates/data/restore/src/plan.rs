@@ -16,8 +16,8 @@ use crate::options::{Purpose, RestoreHost};
 use crate::preflight::Preflight;
 use crate::report::Changes;
 use crate::sparing::{
-    PlanLine, ERASURE_CHANGE_TOPIC, UNDELETED_EVENT_NAME, PLAN_VERB_ALWAYS_REAPPLY, PLAN_VERB_ONLY_WITH_REPLACE, PLAN_VERB_REAPPLY, PLAN_VERB_SPARE,
-    change_topic, plan_line_error,
+    ERASURE_CHANGE_TOPIC, PLAN_VERB_ALWAYS_REAPPLY, PLAN_VERB_ONLY_WITH_REPLACE, PLAN_VERB_REAPPLY,
+    PLAN_VERB_SPARE, PlanLine, UNDELETED_EVENT_NAME, change_topic, plan_line_error,
 };
 use crate::support::local_error;
 
@@ -52,7 +52,9 @@ impl Preflight<'_> {
                 {
                     PLAN_VERB_SPARE
                 }
-                Some(topic) if [ERASURE_CHANGE_TOPIC, UNDELETED_EVENT_NAME].contains(&topic) || replaces => PLAN_VERB_REAPPLY,
+                Some(topic) if [ERASURE_CHANGE_TOPIC, UNDELETED_EVENT_NAME].contains(&topic) || replaces => {
+                    PLAN_VERB_REAPPLY
+                }
                 Some(_) => PLAN_VERB_ONLY_WITH_REPLACE,
             };
             count += 1;

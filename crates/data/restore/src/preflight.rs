@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{
-    BackupError, ClusterFamily, Generations, LaterErasures, Liveness, LogArchive, Place, Provenance,
-    RefusalKind, AvailableState, shell_quote, time_text,
+    AvailableState, BackupError, ClusterFamily, Generations, LaterErasures, Liveness, LogArchive, Place,
+    Provenance, RefusalKind, shell_quote, time_text,
 };
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::View;
@@ -178,7 +178,10 @@ impl<'o> Preflight<'o> {
             _ if matches!(self.origin, Origin::Survivor { .. }) => Ok(()),
             // The keys may have changed between the backup and the point in time.
             Err(_) if options.root.keys.is_some() => {
-                let then = self.metadata.replayed_to_target_time(&self.origin, &self.kin).await?;
+                let then = self
+                    .metadata
+                    .replayed_to_target_time(&self.origin, &self.kin)
+                    .await?;
                 DataKeys::open(&then.meta, options, is_needed).await.map(drop)
             }
             tried => tried.map(drop),
@@ -230,7 +233,7 @@ impl<'o> Preflight<'o> {
             let place = self
                 .new_place
                 .insert(place.with_settings_of(self.kin.places.first()));
-            place.require_unused_by_originals(&self.copy_of).await?;
+            place.require_no_files_of_originals(&self.copy_of).await?;
         }
         Ok(())
     }

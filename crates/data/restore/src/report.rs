@@ -79,12 +79,12 @@ pub struct Changes {
     /// Why changes may be missing.
     pub unknown: Vec<String>,
     /// Whether more may have happened after `known_until`.
-    pub ending: ArchiveEnd,
+    pub ending: LogArchiveCompleteness,
 }
 
 /// Whether the log archive of the last cluster that has run is complete.
 #[derive(Debug, Clone, Default)]
-pub struct ArchiveEnd {
+pub struct LogArchiveCompleteness {
     /// The ID of the last cluster that has run.
     pub cluster_id: String,
     /// The backup location with its archived log.

@@ -13,7 +13,9 @@ mod old_location;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind, AvailableState};
+use holdfast_backup::{
+    AvailableState, BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind,
+};
 use holdfast_consensus::{AmendableState, LogPosition, RestoredBackupState, bootstrap_from_survivor};
 use holdfast_machine::State;
 use holdfast_markers::{planted, reached};
@@ -68,8 +70,14 @@ impl<'o> Preflight<'o> {
                 .try_for_each(|later| options.sparing.require_sparing_decision(later))?;
         }
         if !self.replaces.is_empty() && !options.without_fence {
-            let possible = self.generations.prepare_fence(&self.replaces, &options.new_cluster_id()).await?;
-            fence.insert(possible).require_old_clusters_stopped(&options.running).await?;
+            let possible = self
+                .generations
+                .prepare_fence(&self.replaces, &options.new_cluster_id())
+                .await?;
+            fence
+                .insert(possible)
+                .require_old_clusters_stopped(&options.running)
+                .await?;
         }
         self.warn_of_unclean_shutdowns(host).await?;
         if let Some(place) = &self.new_place {
@@ -110,7 +118,9 @@ impl Restore<'_> {
         );
         if let Some(fence) = &self.fence {
             // The old cluster may have been started during the copy.
-            fence.require_old_clusters_stopped(&self.preflight.options.running).await?;
+            fence
+                .require_old_clusters_stopped(&self.preflight.options.running)
+                .await?;
         }
         if let Some((place, descent)) = self.preflight.new_place.as_ref().zip(descent.as_ref()) {
             self.preflight.generations.write_origin(place, descent).await?;
@@ -127,10 +137,11 @@ impl Restore<'_> {
             }
             later_changes.unknown.extend(last_writes.warnings);
             later_changes.fenced = last_writes.confirmed;
-            Box::pin(
-                self.preflight
-                    .complete_old_ledger_and_log_archive(&*later_changes.view, &copied.state, host),
-            )
+            Box::pin(self.preflight.complete_old_ledger_and_log_archive(
+                &*later_changes.view,
+                &copied.state,
+                host,
+            ))
             .await?;
             let mut pending = pending;
             if !planted!("last-erasures-not-read") {

@@ -145,7 +145,9 @@ impl ExemptedChanges {
                 (PLAN_VERB_SPARE, Some(topic)) => {
                     sparing.lines.insert((name.to_owned(), topic, time), number);
                 }
-                (PLAN_VERB_SPARE, None) => return Err(wrong(format!("the change `{what}` cannot be spared"))),
+                (PLAN_VERB_SPARE, None) => {
+                    return Err(wrong(format!("the change `{what}` cannot be spared")));
+                }
                 (PLAN_VERB_REAPPLY | PLAN_VERB_ALWAYS_REAPPLY | PLAN_VERB_ONLY_WITH_REPLACE, _) => {}
                 _ => {
                     return Err(wrong(format!(

@@ -148,7 +148,9 @@ impl NatsSink {
         for (mut change, ended) in changes.into_iter().zip(ended) {
             match ended {
                 Ok(ack)
-                    if !ack.duplicate || change.may_be_stored || self.has_original_of_duplicate(&ack).await =>
+                    if !ack.duplicate
+                        || change.may_be_stored
+                        || self.has_original_of_duplicate(&ack).await =>
                 {
                     self.may_repeat &= ack.duplicate;
                     if self.erases && erase::is_purge(&change.item.change) {

@@ -95,7 +95,8 @@ impl PostgresSink {
             .table
             .compare_and_set_cursor(&transaction, &self.cursor, cursor)
             .await?;
-        if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.may_precede_last_written_cursor(stored)) {
+        if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.may_precede_last_written_cursor(stored))
+        {
             transaction.rollback().await?;
             self.cursor = self.table.prepare(&mut client).await?;
             self.has_rows = !self.cursor.is_empty();

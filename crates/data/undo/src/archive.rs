@@ -76,7 +76,9 @@ impl Archive {
     /// The corrections that were made to the cluster's clock since the full backup.
     pub(crate) async fn clock_corrections(&self) -> Result<Corrections, Error> {
         let archive = LogArchive::new(&self.backups.place, &self.manifest.cluster_id);
-        let found = archive.read_clock_corrections(&self.log, &self.backups.keys).await?;
+        let found = archive
+            .read_clock_corrections(&self.log, &self.backups.keys)
+            .await?;
         Ok(found.corrections)
     }
 
@@ -121,11 +123,15 @@ impl Archive {
                 }
                 index += 1;
                 let Some(command) = command else { continue };
-                apply(&mut state, &mut tables, index, &without_test_build_checks(command)).map_err(|error| {
-                    match error {
-                        ApplyError::Tables(error) => error,
-                        other => Error::damaged(other),
-                    }
+                apply(
+                    &mut state,
+                    &mut tables,
+                    index,
+                    &without_test_build_checks(command),
+                )
+                .map_err(|error| match error {
+                    ApplyError::Tables(error) => error,
+                    other => Error::damaged(other),
                 })?;
                 visit(index, &tables.rows, &tables.meta)?;
                 tables.rows.clear();

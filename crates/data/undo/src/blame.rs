@@ -293,7 +293,9 @@ impl<'b> JobChangeTracker<'b> {
                 let change = match conflict.clone() {
                     // After a merge, the values and item keys may be another person's, so hide
                     // them.
-                    Some(Conflict::Merged) => Change::skipped(field.name_in_change_events(), Conflict::Merged),
+                    Some(Conflict::Merged) => {
+                        Change::skipped(field.name_in_change_events(), Conflict::Merged)
+                    }
                     conflict => Change {
                         outcome: conflict.map_or(Outcome::Planned, Outcome::Left),
                         ..Change::planned(field.clone(), from, before)
@@ -315,7 +317,12 @@ impl<'b> JobChangeTracker<'b> {
     /// Records which changes of `own`, the job's events in `entry`, must be reverted together.
     /// Returns the index of the new [`ChangesRevertedTogether`], or `None` if each can be reverted
     /// on its own.
-    fn record_changes_reverted_together(&mut self, entry: &Entry, own: &[&Event], others: &[&Event]) -> Option<usize> {
+    fn record_changes_reverted_together(
+        &mut self,
+        entry: &Entry,
+        own: &[&Event],
+        others: &[&Event],
+    ) -> Option<usize> {
         let (mut tied_set, mut tying, mut is_mixed) = (ChangesRevertedTogether::default(), Vec::new(), false);
         for event in own {
             let Some((tie, conflict)) = self.ties.atomic_request_of(event) else {
@@ -463,7 +470,9 @@ impl<'b> JobChangeTracker<'b> {
             for field in changed_fields(self.realm, event) {
                 if any_event_touches(others, &field) {
                     let name = field.to_string();
-                    self.mark_conflicts(&Conflict::SameEntry, |marked| marked.name_in_change_events() == name);
+                    self.mark_conflicts(&Conflict::SameEntry, |marked| {
+                        marked.name_in_change_events() == name
+                    });
                     self.marks.retain(|marked, _| marked.to_string() != name);
                     self.mark_field_conflict(field, Conflict::SameEntry);
                 } else if matches!(&*field.name_in_change_events(), "consents" | "legal_holds") {

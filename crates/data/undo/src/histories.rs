@@ -12,7 +12,7 @@ use holdfast_types::{Family, ItemPlace, RowKind, Stamp, TAKEN_ITEMS_COLLECTION};
 
 use crate::Error;
 use crate::archive::Archive;
-use crate::survey::{JobScan, BackupRowsToRead, decode_new_event};
+use crate::survey::{BackupRowsToRead, JobScan, decode_new_event};
 
 /// The memory overhead of one row version.
 const ROW_VERSION_OVERHEAD_BYTES: usize = 256;
@@ -92,9 +92,17 @@ impl RowHistories {
         });
         replay.await?;
         let slot = |key: &Vec<u8>| row_key_prefix(Family::Account, key).1;
-        let last = histories.next_scan_start.as_ref().map_or(ACCOUNT_GROUP_KEY_PREFIX, slot);
+        let last = histories
+            .next_scan_start
+            .as_ref()
+            .map_or(ACCOUNT_GROUP_KEY_PREFIX, slot);
         let mut slots: BTreeSet<_> = wanted.slots.range(slot(&histories.from)..=last).collect();
-        slots.extend(wanted.grouped_slots.iter().filter(|_| last == ACCOUNT_GROUP_KEY_PREFIX));
+        slots.extend(
+            wanted
+                .grouped_slots
+                .iter()
+                .filter(|_| last == ACCOUNT_GROUP_KEY_PREFIX),
+        );
         let families = [
             Some(Family::Account),
             wanted.credentials.then_some(Family::Credential),
@@ -250,7 +258,10 @@ fn eviction_key(name: &[u8]) -> &[u8] {
 
 /// The key of a row's account, and the rest of the row's key.
 pub(crate) fn split_account_key(key: &[u8]) -> Option<(&[u8], &[u8])> {
-    let id = key.get(ACCOUNT_KEY_PREFIX_BYTES..)?.split(|byte| *byte == b'/').next()?;
+    let id = key
+        .get(ACCOUNT_KEY_PREFIX_BYTES..)?
+        .split(|byte| *byte == b'/')
+        .next()?;
     Some(key.split_at(ACCOUNT_KEY_PREFIX_BYTES + id.len()))
 }
 

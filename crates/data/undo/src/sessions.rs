@@ -46,10 +46,13 @@ impl AddedLoginMethods {
         let gives = own
             .any(|event| event.value.kind != ChangeKind::Created && !event.value.identifier_kinds.is_empty());
         for Change { from, to, .. } in &entry.changes {
-            self.must_end_sessions |=
-                removed_or_unverified_identifiers(from, to).any(|old| find_identifier(&self.identifiers, old).is_some());
-            self.identifiers
-                .extend(removed_or_unverified_identifiers(to, from).filter(|_| gives).cloned());
+            self.must_end_sessions |= removed_or_unverified_identifiers(from, to)
+                .any(|old| find_identifier(&self.identifiers, old).is_some());
+            self.identifiers.extend(
+                removed_or_unverified_identifiers(to, from)
+                    .filter(|_| gives)
+                    .cloned(),
+            );
         }
         self.must_end_sessions &= !entry.ends_sessions;
         self.track_login_methods(job, entry);

@@ -15,7 +15,7 @@ use holdfast_types::{AccountId, Family, Millis, Realm, Stamp};
 use crate::archive::Archive;
 use crate::blame::{event_touches, is_job_event};
 use crate::histories::{RowHistories, parse_item_suffix, split_account_key};
-use crate::survey::{Event, JobScan, BackupRowsToRead};
+use crate::survey::{BackupRowsToRead, Event, JobScan};
 use crate::timeline::Timeline;
 use crate::write::identifiers_only_in;
 use crate::{Change, Conflict, Error, Field, Job};
@@ -120,7 +120,10 @@ impl RevertDependencies {
                     .map(|one| account::key(realm, &one.value.account))
                     .collect();
                 for pair in keys.windows(2) {
-                    wanted.revert_together(wanted.hashed_account_key(&pair[0]), wanted.hashed_account_key(&pair[1]));
+                    wanted.revert_together(
+                        wanted.hashed_account_key(&pair[0]),
+                        wanted.hashed_account_key(&pair[1]),
+                    );
                 }
             }
         }
@@ -129,7 +132,10 @@ impl RevertDependencies {
 
     /// If the changes of this event's request must be reverted together, returns the
     /// [`RevertTogetherReason`], and the conflict that prevents the revert, if any.
-    pub(crate) fn atomic_request_of(&self, event: &Event) -> Option<(RevertTogetherReason, Option<&Conflict>)> {
+    pub(crate) fn atomic_request_of(
+        &self,
+        event: &Event,
+    ) -> Option<(RevertTogetherReason, Option<&Conflict>)> {
         let conflict = self.requests.get(&event.stamp)?;
         Some((RevertTogetherReason::Request(event.stamp), conflict.as_deref()))
     }
@@ -203,7 +209,10 @@ pub(crate) async fn find_ownership_transfers(
             .collections_with_deletions
             .iter()
             .any(|name| has_unique_keys(realm, name));
-    let (mut turns, mut from) = (Vec::new(), (has_lost && survey.wanted.account_count() > 1).then(Vec::new));
+    let (mut turns, mut from) = (
+        Vec::new(),
+        (has_lost && survey.wanted.account_count() > 1).then(Vec::new),
+    );
     while let Some(first) = from {
         let mut histories = RowHistories::read(archive, survey, first, memory_bytes).await?;
         while let Some(history) = histories.pop() {

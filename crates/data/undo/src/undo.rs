@@ -272,7 +272,9 @@ fn is_unrevertable_ban_removal(change: &Change) -> bool {
     match (&change.outcome, &change.from, &change.to) {
         // With these conflicts, the field's value before the job is unknown, so the job may have
         // removed a restriction.
-        (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => change.field.name_in_change_events() == "restrictions",
+        (Outcome::Left(Conflict::SameEntry | Conflict::Merged), ..) => {
+            change.field.name_in_change_events() == "restrictions"
+        }
         (Outcome::Left(_), Some(Value::Restriction(from)), Some(Value::Restriction(to))) => {
             restriction_expiry_sort_key(from) < restriction_expiry_sort_key(to)
         }
@@ -321,7 +323,9 @@ fn skip_unsafe_undeletion(edit: &mut Edit) {
         |change: &mut Change| matches!(&change.to, Some(Value::Restriction(to)) if to.expire_time.is_none());
     // The job may have changed the credentials of an account that it then merged into this one.
     let has_merge = edit.changes.iter().any(is_merge);
-    if (has_merge || edit.changes.iter().any(fixes_unsafe_credentials)) && !edit.planned_changes_mut().any(lasts) {
+    if (has_merge || edit.changes.iter().any(fixes_unsafe_credentials))
+        && !edit.planned_changes_mut().any(lasts)
+    {
         skip_undeletion(edit, &Conflict::Unprotected);
     }
 }
@@ -362,7 +366,11 @@ fn skip_reverts_that_remove_protection(edit: &mut Edit) {
 }
 
 /// Whether the account has a login or an item write after `after`. Neither changes its etag.
-async fn has_login_or_item_write_after(cluster: &Cluster, account: &str, after: Millis) -> Result<bool, Error> {
+async fn has_login_or_item_write_after(
+    cluster: &Cluster,
+    account: &str,
+    after: Millis,
+) -> Result<bool, Error> {
     let (Cluster { client, call, .. }, name) = (cluster, cluster.account_resource_name(account));
     let after = time::timestamp(after);
     let mut request = v1::ListItemsRequest {
@@ -419,7 +427,14 @@ async fn refresh_plan(cluster: &Cluster, plan: &mut Plan) -> Result<(), Error> {
         .await?;
     }
     let deletes = plan.is_new && edit.planned_changes_mut().count() > 0;
-    if deletes && Box::pin(has_login_or_item_write_after(cluster, &edit.account, plan.last_event)).await? {
+    if deletes
+        && Box::pin(has_login_or_item_write_after(
+            cluster,
+            &edit.account,
+            plan.last_event,
+        ))
+        .await?
+    {
         edit.skip_changes(&Conflict::Used, |_| true);
     }
     if account.restrictions.iter().all(|one| one.expire_time.is_some()) {

@@ -88,7 +88,11 @@ impl<'u> RevertScheduler<'u> {
 
     /// The next batch of requests, and how many accounts they change. No two requests share an
     /// account, because the second would need the etag that results from the first.
-    fn next_request_batch(&mut self, writer: &Writer, realm: &Realm) -> (Vec<(u64, RevertTransaction)>, usize) {
+    fn next_request_batch(
+        &mut self,
+        writer: &Writer,
+        realm: &Realm,
+    ) -> (Vec<(u64, RevertTransaction)>, usize) {
         let (mut round, mut busy) = (Vec::new(), BTreeSet::new());
         while let Some((_, number)) = self.ready.peek().copied()
             && busy.len() < writer.batch_size()
@@ -106,7 +110,12 @@ impl<'u> RevertScheduler<'u> {
         (round, busy.len())
     }
 
-    fn build_revert_transaction(&self, number: u64, writer: &Writer, realm: &Realm) -> Result<RevertTransaction, Conflict> {
+    fn build_revert_transaction(
+        &self,
+        number: u64,
+        writer: &Writer,
+        realm: &Realm,
+    ) -> Result<RevertTransaction, Conflict> {
         if let Some(conflict) = self.find_conflict(number) {
             return Err(conflict);
         }

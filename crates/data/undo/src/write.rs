@@ -358,7 +358,9 @@ pub(crate) fn build_update_request<'c>(
             // A text field is cleared by listing it in the update mask without a value.
             _ => {}
         }
-        if !matches!(change.field, Field::Attribute(_)) && !paths.contains(&change.field.name_in_change_events()) {
+        if !matches!(change.field, Field::Attribute(_))
+            && !paths.contains(&change.field.name_in_change_events())
+        {
             paths.push(change.field.name_in_change_events());
         }
     }

@@ -324,7 +324,11 @@ impl<'a> Check<'a> {
         Some(self.requested_identifier(canonical, &old.value))
     }
 
-    fn requested_identifier(&self, canonical: CanonicalIdentifier, value: &'a str) -> RequestedIdentifier<'a> {
+    fn requested_identifier(
+        &self,
+        canonical: CanonicalIdentifier,
+        value: &'a str,
+    ) -> RequestedIdentifier<'a> {
         RequestedIdentifier {
             canonical,
             value,
@@ -481,7 +485,7 @@ impl<'a> Check<'a> {
                 );
             }
             AttributeValue::Timestamp(seconds, nanos) => {
-                let ok = TIMESTAMP_SECONDS.contains(seconds) && (0..=999_999_999).contains(nanos);
+                let ok = TIMESTAMP_SECONDS_RANGE.contains(seconds) && (0..=999_999_999).contains(nanos);
                 self.require(
                     ok,
                     format_args!("{path}.timestamp_value"),

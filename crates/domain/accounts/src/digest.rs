@@ -21,8 +21,8 @@ use std::collections::BTreeMap;
 use holdfast_types::{AttributeValue, IdentifierKind, KeptSession, Millis, Realm};
 
 use crate::{
-    ExportedCanonicalForm, IdentifierChange, IdentifierRef, ImportEdit, ImportMode, NewAccount, NewAttribute,
-    NewIdentifier, NewVerification, Operation, Request, RestoredAccountHistory, Update,
+    ExistingAccountEdit, ExportedCanonicalForm, IdentifierChange, IdentifierRef, ImportMode, NewAccount,
+    NewAttribute, NewIdentifier, NewVerification, Operation, Request, RestoredAccountHistory, Update,
 };
 
 /// The digest of a request's content.
@@ -133,8 +133,8 @@ impl DigestInput {
         }
     }
 
-    fn put_import_edit(&mut self, edit: &ImportEdit) {
-        if *edit != ImportEdit::default() {
+    fn put_import_edit(&mut self, edit: &ExistingAccountEdit) {
+        if *edit != ExistingAccountEdit::default() {
             self.put_tag_and_etag(81, edit.etag.as_deref());
             self.put_list(&edit.remove_attributes, |hash, name| hash.put_text(name));
         }

@@ -90,7 +90,11 @@ impl AccountEffect {
     }
 
     /// A change that concerns an identifier of this kind, but leaves the account's record as it is.
-    pub(crate) fn for_identifier_event(kind: ChangeKind, account: Account, identifier: IdentifierKind) -> Self {
+    pub(crate) fn for_identifier_event(
+        kind: ChangeKind,
+        account: Account,
+        identifier: IdentifierKind,
+    ) -> Self {
         AccountEffect {
             about: Some(identifier),
             ..AccountEffect::new(kind, Some(account.clone()), account)
@@ -168,7 +172,8 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// Reads a stored row, or `None`, and adds a guard for it to the plan.
     pub(crate) fn find_row<K: Kind>(&mut self, key: &K::Key) -> OpResult<Option<K::Value>, V> {
-        self.find_row_with_view_error::<K>(key).map_err(OperationError::View)
+        self.find_row_with_view_error::<K>(key)
+            .map_err(OperationError::View)
     }
 
     /// Like [`Self::find_row`], but an absent row yields the default (empty) value.

@@ -75,18 +75,19 @@ fn evaluate_with_stored_id_spelling<V: View>(
             None => check_request_age(key.request, ctx)?,
         }
     }
-    let (outcome, events, account_after) =
-        match run_operation(&mut draft).and_then(|effect| write_changes_and_side_effects(&mut draft, effect)) {
-            Ok(completed) => completed,
-            Err(OperationError::Refused(refusal)) => {
-                draft.discard_writes();
-                let account = request.account.clone();
-                (Outcome::Refused { account, refusal }, Vec::new(), None)
-            }
-            Err(OperationError::Rejected(rejection)) => return Err(EvaluateError::Rejected(rejection)),
-            Err(OperationError::View(error)) => return Err(EvaluateError::View(error)),
-            Err(OperationError::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
-        };
+    let (outcome, events, account_after) = match run_operation(&mut draft)
+        .and_then(|effect| write_changes_and_side_effects(&mut draft, effect))
+    {
+        Ok(completed) => completed,
+        Err(OperationError::Refused(refusal)) => {
+            draft.discard_writes();
+            let account = request.account.clone();
+            (Outcome::Refused { account, refusal }, Vec::new(), None)
+        }
+        Err(OperationError::Rejected(rejection)) => return Err(EvaluateError::Rejected(rejection)),
+        Err(OperationError::View(error)) => return Err(EvaluateError::View(error)),
+        Err(OperationError::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
+    };
     let unrecorded = matches!(outcome, Outcome::Refused { .. }) && planted!("refusal-not-recorded");
     if let Some((key, digest)) = record_key
         && !unrecorded

@@ -127,7 +127,9 @@ pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &
 pub(crate) fn changed_identifier_kinds(before: Option<&Account>, after: &Account) -> Vec<IdentifierKind> {
     let before = before.map_or(&[][..], |before| &before.identifiers);
     let removed = kinds_only_in_first(before, &after.identifiers);
-    let mut kinds: Vec<_> = removed.chain(kinds_only_in_first(&after.identifiers, before)).collect();
+    let mut kinds: Vec<_> = removed
+        .chain(kinds_only_in_first(&after.identifiers, before))
+        .collect();
     kinds.sort_unstable();
     kinds.dedup();
     kinds

@@ -12,7 +12,7 @@ use holdfast_types::{
     CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, Millis, Realm, Refusal, Verification,
 };
 
-use crate::check::{RequestedIdentifier, IdentifierToAdd};
+use crate::check::{IdentifierToAdd, RequestedIdentifier};
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::limits::IDENTIFIERS_MAX;
 use crate::normalize::{
@@ -522,7 +522,11 @@ mod tests {
             let list = IdentifierList {
                 entries: entries.map(entry).into(),
             };
-            let primary: Vec<bool> = list.into_remaining_identifiers().iter().map(|kept| kept.primary).collect();
+            let primary: Vec<bool> = list
+                .into_remaining_identifiers()
+                .iter()
+                .map(|kept| kept.primary)
+                .collect();
             assert_eq!(primary, [expected == 0, expected == 1], "{why}");
         }
     }

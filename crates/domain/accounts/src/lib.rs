@@ -98,18 +98,21 @@ pub use operation::{LOCKED_OUT, LOCKOUT_REASON};
 pub use plan::{Context, EvaluateError, Evaluation, Plan, RequiredRight};
 pub use realm::{changes_claim_keys, check_config, is_attribute_name, is_collection_name};
 pub use record::{
-    Claim, ClaimState, DueAction, ImportAction, ItemStepResults, Outcome, PartResult, RequestRecord,
+    AccountPartResult, Claim, ClaimState, DueAction, ImportAction, ItemStepResults, Outcome, RequestRecord,
 };
 pub use request::{
-    ChangeIdentifiers, ConsumedLoginProof, CredentialTimes, Expiry, ExportedCanonicalForm, IdentifierChange,
-    IdentifierOperation, IdentifierRef, ImportEdit, ImportMode, ImportedCredential, ImportedSecrets,
-    ItemAction, ItemCleanupStep, ItemCondition, ItemExpiryBatch, ItemStep, Login, MirrorRequest, NewAccount,
-    NewAttribute, NewConsent, NewCredential, NewIdentifier, NewVerification, NewVerificationCode, Operation,
-    Part, Privacy, Redemption, Reinstatement, ReplaceCredential, Request, RestoredAccountHistory,
-    SessionAction, SourceRow, StepPath, Transaction, UndecryptableData, Update, UsedCredential,
+    ChangeIdentifiers, ChangesToReapply, ConsumedLoginProof, CredentialTimes, ExistingAccountEdit, Expiry,
+    ExportedCanonicalForm, IdentifierChange, IdentifierOperation, IdentifierRef, ImportMode,
+    ImportedCredential, ImportedSecrets, ItemAction, ItemCleanupStep, ItemCondition, ItemExpiryBatch,
+    ItemStep, Login, MirrorRequest, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier,
+    NewVerification, NewVerificationCode, Operation, Part, Privacy, Redemption, ReplaceCredential, Request,
+    RestoredAccountHistory, SessionAction, SourceRow, StepPath, Transaction, UndecryptableData, Update,
+    UsedCredential,
 };
 pub use retention::{ExpiredByRetention, expired, expired_attributes};
-pub use rows::{DueKey, ExpiryKey, HeldRevisionKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind};
+pub use rows::{
+    DueKey, ExpiryKey, HeldRevisionKey, ItemKey, Kind, RequestKey, Row, RowKey, SessionDueKey, kind,
+};
 pub use search::{
     IndexedValue, Search, SearchPredicate, indexed_values, normalize_search_text, search_field,
 };

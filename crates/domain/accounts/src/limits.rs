@@ -91,7 +91,7 @@ pub const INDEXED_TEXT_BYTES_MAX: usize = 256;
 /// preferably one that is no longer valid.
 pub const VERIFICATION_CODES_MAX: usize = 32;
 /// How long a verification code may be valid, in milliseconds: 1 minute to 30 days.
-pub const VERIFICATION_CODE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86_400_000;
+pub const VERIFICATION_CODE_LIFETIME_RANGE_MS: std::ops::RangeInclusive<u64> = 60_000..=30 * 86_400_000;
 /// Maximum number of collections of a realm.
 pub const COLLECTIONS_MAX: usize = 100;
 /// The default item limit of a collection that the realm owns.
@@ -118,7 +118,7 @@ pub const ACTOR_BYTES_MAX: usize = 256;
 pub const REASON_BYTES_MAX: usize = 1_024;
 /// The times that clients can read, in seconds since the Unix epoch: the years 1 to 9999, as in
 /// protobuf's Timestamp.
-pub const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+pub const TIMESTAMP_SECONDS_RANGE: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// The longest grace period of a deletion: 3,650 days, in milliseconds.
 pub const DELETION_GRACE_MS_MAX: u64 = 3_650 * 86_400_000;
 /// How far in the future a caller-supplied time, such as a request id's creation time, may be. This

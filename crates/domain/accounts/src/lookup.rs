@@ -238,7 +238,10 @@ pub fn find_final_survivor<V: View>(view: &V, id: &AccountId) -> Result<Option<A
 
 /// The spelling under which this account id is stored, or would be if the account were created.
 /// `None` if the id has only one spelling.
-pub(crate) fn stored_spelling_of_id<V: View>(view: &V, id: &AccountId) -> Result<Option<AccountId>, V::Error> {
+pub(crate) fn stored_spelling_of_id<V: View>(
+    view: &V,
+    id: &AccountId,
+) -> Result<Option<AccountId>, V::Error> {
     let others = id.other_spellings();
     if others.is_empty() {
         return Ok(None);

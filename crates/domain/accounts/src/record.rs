@@ -94,7 +94,7 @@ pub struct ItemStepResults {
     /// The new counter values after the increments in `writes`, in request order.
     pub counters: Vec<i64>,
     /// The results of the transaction's parts, if it has any.
-    pub parts: Vec<PartResult>,
+    pub parts: Vec<AccountPartResult>,
     /// Whether the transaction involves realm-owned items, and all its writes appear in change
     /// events. `holdfast undo` needs this flag. It cannot infer it from the rows, because one log
     /// entry may contain writes to such items from many requests.
@@ -103,7 +103,7 @@ pub struct ItemStepResults {
 
 /// What a transaction did in one of its accounts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PartResult {
+pub struct AccountPartResult {
     /// The account's revision after the request.
     pub revision: u64,
     /// The etag of the items that the part wrote.

@@ -21,7 +21,7 @@ pub use items::{
     StepPath, Transaction,
 };
 pub use moving::{CredentialTimes, ImportedSecrets, MirrorRequest, SourceRow};
-pub use privacy::{NewConsent, Privacy, Reinstatement, UndecryptableData};
+pub use privacy::{ChangesToReapply, NewConsent, Privacy, UndecryptableData};
 
 /// One mutation of one account.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,7 +54,7 @@ pub enum Operation {
         /// The new content of the account.
         account: NewAccount,
         /// The etag and attribute removals that apply if the account exists.
-        edit: ImportEdit,
+        edit: ExistingAccountEdit,
     },
     /// Restores one account from an export. UUIDs that differ only in case count as different ids
     /// here, because release 0.1.0 allowed an account for each spelling.
@@ -310,7 +310,7 @@ pub enum ImportMode {
 
 /// The parts of an import item that apply only to an existing account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ImportEdit {
+pub struct ExistingAccountEdit {
     /// If set, the account must exist and have this etag.
     pub etag: Option<String>,
     /// Attributes that a patch removes. They need not exist.

@@ -17,7 +17,9 @@ use unicode_segmentation::UnicodeSegmentation;
 
 use crate::check::is_valid_name;
 use crate::limits::{INDEXED_TEXT_BYTES_MAX, INDEXED_VALUES_MAX};
-use crate::normalize::{is_in_script_without_spaces, national_digits, phone_digits, to_searchable, strip_punctuation};
+use crate::normalize::{
+    is_in_script_without_spaces, national_digits, phone_digits, strip_punctuation, to_searchable,
+};
 
 /// A value by which an index finds an account.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -122,7 +124,11 @@ pub fn indexed_values(account: &Account, field: &SearchField) -> BTreeSet<Indexe
         SearchField::Phone => phone_numbers(account),
         SearchField::DisplayName => {
             let name = to_searchable(&account.display_name);
-            [word_suffixes(&name), unpunctuated_word_suffixes(&strip_punctuation(&name))].concat()
+            [
+                word_suffixes(&name),
+                unpunctuated_word_suffixes(&strip_punctuation(&name)),
+            ]
+            .concat()
         }
         SearchField::Label(name) => account
             .labels

@@ -34,7 +34,9 @@ fn secrets_with_replay_counters(value: &CredentialValue) -> Vec<(&[u8], u64)> {
 }
 
 /// The secrets of these credentials.
-pub(crate) fn credential_secrets(credentials: &[Credential]) -> impl Iterator<Item = (CredentialKind, &[u8])> {
+pub(crate) fn credential_secrets(
+    credentials: &[Credential],
+) -> impl Iterator<Item = (CredentialKind, &[u8])> {
     credentials.iter().flat_map(|credential| {
         let parts = secrets_with_replay_counters(&credential.value).into_iter();
         parts.map(|(secret, _)| (credential.value.kind(), secret))

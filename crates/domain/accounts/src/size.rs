@@ -22,7 +22,10 @@ pub fn record_bytes(account: &Account) -> u64 {
         &account.time_zone,
     ];
     let attributes = account.attributes.iter().map(|(name, attribute)| {
-        ENTRY_OVERHEAD_BYTES + text_bytes(name) + text_bytes(&attribute.source) + value_bytes(&attribute.value)
+        ENTRY_OVERHEAD_BYTES
+            + text_bytes(name)
+            + text_bytes(&attribute.source)
+            + value_bytes(&attribute.value)
     });
     let labels = account
         .labels

@@ -246,7 +246,9 @@ fn check_held_revisions(view: &MemoryView) {
         let revisions = account.legal_holds.iter().filter_map(|hold| hold.kept_revision);
         revisions.map(|revision| (&account.id, revision))
     });
-    let kept = view.held_revisions().map(|account| (&account.id, account.revision));
+    let kept = view
+        .held_revisions()
+        .map(|account| (&account.id, account.revision));
     assert_eq!(named.collect::<BTreeSet<_>>(), kept.collect());
 }
 

@@ -102,7 +102,9 @@ impl State {
     pub fn decode(bytes: &[u8]) -> Result<Self, CorruptState> {
         let extra_changes = match bytes.first() {
             Some(&FORMAT) if bytes.len() == ENCODED_LEN => 0,
-            Some(&FORMAT_WITH_MULTI_CHANGE_ENTRIES) if bytes.len() == ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES => {
+            Some(&FORMAT_WITH_MULTI_CHANGE_ENTRIES)
+                if bytes.len() == ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES =>
+            {
                 u64::from_be_bytes(to_array(&bytes[ENCODED_LEN..]))
             }
             _ => return Err(CorruptState),

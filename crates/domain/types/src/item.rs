@@ -329,7 +329,7 @@ impl Inventory {
 
     /// The stamp of the last change event for the items. `stamp` is the stamp of the inventory's
     /// row.
-    pub fn newest_event(&self, stamp: Stamp) -> Option<Stamp> {
+    pub fn newest_event_stamp(&self, stamp: Stamp) -> Option<Stamp> {
         if self.has_event {
             Some(stamp)
         } else {

@@ -79,7 +79,7 @@ pub use plural::{approximate_duration_text, counted, singular_or_plural, thousan
 pub use position::{PreviousChangeLocation, SnapshotDelivery, StreamPosition};
 pub use privacy::{
     CaseId, Consents, Decision, Erasure, Origin, Purpose, PurposeKey, PurposeKeyId, Retention,
-    wildcard_key_id,
+    wildcard_purpose_key_id,
 };
 pub use realm::{ClaimKey, Mirror, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};

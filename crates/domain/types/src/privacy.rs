@@ -72,7 +72,7 @@ pub type PurposeKeyId = [u8; 8];
 /// The wildcard id for all keys of a purpose. The erasure ledger uses it to name keys whose ids are
 /// no longer known, for example after a root key was lost. It is a keyed hash, because the name of
 /// a purpose may be revealing.
-pub fn wildcard_key_id(realm: &Realm, purpose: &str) -> PurposeKeyId {
+pub fn wildcard_purpose_key_id(realm: &Realm, purpose: &str) -> PurposeKeyId {
     let material = [&realm.slot_key[..], purpose.as_bytes()].concat();
     let hash = blake3::derive_key("holdfast 2026 every key of a purpose v1", &material);
     std::array::from_fn(|at| hash[at])
@@ -140,7 +140,7 @@ impl CaseId {
 impl LegalHold {
     /// Whether this is the hold for that case. A hold that a restore has re-applied has only a
     /// placeholder as its case reference, and matches too.
-    pub fn is_for(&self, realm: &Realm, case_reference: &str) -> bool {
+    pub fn is_for_case(&self, realm: &Realm, case_reference: &str) -> bool {
         CaseId::of(realm, &self.case_reference) == CaseId::of(realm, case_reference)
     }
 }
@@ -170,7 +170,7 @@ pub enum Erasure {
     Withdrawn {
         /// The accounts that have held the key.
         accounts: Vec<AccountId>,
-        /// The id of the destroyed key, or the [`wildcard_key_id`] for all keys of its purpose.
+        /// The id of the destroyed key, or the [`wildcard_purpose_key_id`] for all keys of its purpose.
         key: PurposeKeyId,
     },
     /// The purge of the realm has begun.

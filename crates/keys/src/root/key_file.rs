@@ -25,7 +25,9 @@ pub fn create(path: &Path) -> Result<String, RootKeyError> {
         io::ErrorKind::AlreadyExists => KeySourceError::permanent(
             "it exists, and a root key is never overwritten; add a version, or name another file",
         ),
-        io::ErrorKind::NotFound => KeySourceError::permanent("its directory does not exist; create that first"),
+        io::ErrorKind::NotFound => {
+            KeySourceError::permanent("its directory does not exist; create that first")
+        }
         _ => write_error(error),
     });
     created.map_err(|cause| key_file_error("cannot create a root key", path, cause))

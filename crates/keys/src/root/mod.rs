@@ -27,8 +27,8 @@ pub(crate) mod versions;
 
 use std::time::Duration;
 
-pub use error::RootKeyError;
 pub(crate) use error::KeySourceError;
+pub use error::RootKeyError;
 pub use source::RootKeySource;
 pub use token::Token;
 use versions::RootKeyVersions;
@@ -151,7 +151,11 @@ impl<'s> LazyKeySource<'s> {
             Some(opened) => opened,
             None => OpenedKeySource::from_source(self.source).await,
         };
-        let opened = self.opened.insert(opened).as_ref().map_err(KeySourceError::clone)?;
+        let opened = self
+            .opened
+            .insert(opened)
+            .as_ref()
+            .map_err(KeySourceError::clone)?;
         let key = opened.unwrap(wrapped).await;
         // Remember a transient failure. Otherwise each further key would wait for a server that is
         // down.
@@ -198,12 +202,16 @@ impl OpenedKeySource {
         return simulated::read_versions(source).map(OpenedKeySource::Versions);
         #[cfg(not(madsim))]
         match &source.command {
-            Some(words) => text::parse_key_file(&command::run_key_command(words, command::COMMAND_TIMEOUT).await?)
-                .map(OpenedKeySource::Versions),
+            Some(words) => {
+                text::parse_key_file(&command::run_key_command(words, command::COMMAND_TIMEOUT).await?)
+                    .map(OpenedKeySource::Versions)
+            }
             None => {
                 let source = source.clone();
                 let opening = tokio::task::spawn_blocking(move || match &source.file {
-                    Some(file) => text::parse_key_file(&text::read_secret_file(file)?).map(OpenedKeySource::Versions),
+                    Some(file) => {
+                        text::parse_key_file(&text::read_secret_file(file)?).map(OpenedKeySource::Versions)
+                    }
                     None => transit::TransitClient::new(&source)
                         .map(Box::new)
                         .map(OpenedKeySource::Transit),

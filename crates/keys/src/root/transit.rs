@@ -17,7 +17,7 @@ use serde::Deserialize;
 use zeroize::Zeroizing;
 
 use super::command::redact_output;
-use super::{RootKeySource, KeySourceError, Token, WRAPPED_BY_TRANSIT, text};
+use super::{KeySourceError, RootKeySource, Token, WRAPPED_BY_TRANSIT, text};
 use crate::{DataKey, WrappedDataKey};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -127,7 +127,10 @@ impl TransitClient {
 
     pub(super) async fn wrap(&self, key: &DataKey) -> Result<WrappedDataKey, KeySourceError> {
         let plain = Zeroizing::new(BASE64_STANDARD.encode(key.bytes()));
-        let ciphertext = self.call_transit_engine("encrypt", "plaintext", &plain).await?.ciphertext;
+        let ciphertext = self
+            .call_transit_engine("encrypt", "plaintext", &plain)
+            .await?
+            .ciphertext;
         let version = key_version_of(&ciphertext).ok_or_else(unexpected_response_error)?;
         let wrapped = WrappedDataKey {
             root_key: format!("transit key {}, version {version}", self.address.key),

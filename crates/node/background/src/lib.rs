@@ -133,7 +133,10 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         "comparing members",
         polling::poll_periodically(members.clone()).boxed(),
     );
-    spawn("checking its id", node_id::stop_if_node_id_was_used(shard.clone()).boxed());
+    spawn(
+        "checking its id",
+        node_id::stop_if_node_id_was_used(shard.clone()).boxed(),
+    );
     spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
         "asking about its removal",

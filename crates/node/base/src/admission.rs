@@ -31,7 +31,7 @@ const IMPORT_MEMORY_SHARE_DIVISOR: u32 = 4;
 /// budget. They do not get all of it, because encoding copies them.
 const PARTIAL_RESPONSE_MEMORY_DIVISOR: u32 = 2;
 /// A partial response up to this size needs no reservation, so large ones cannot block small reads.
-pub const SMALL_PARTIAL_RESPONSE_BYTES: usize = 16 << 10;
+pub const UNRESERVED_RESPONSE_BYTES_MAX: usize = 16 << 10;
 /// The limit of concurrent row fetches is never lower than this, so that the disk stays busy even
 /// with a small memory budget.
 const CONCURRENT_ROW_FETCH_LIMIT_MIN: usize = 256;
@@ -124,7 +124,9 @@ impl Admission {
             watches: Arc::new(Semaphore::new(limits.max_watches)),
             kibibytes: Arc::new(Semaphore::new(kibibytes_max as usize)),
             kibibytes_max,
-            imports: Arc::new(Semaphore::new((kibibytes_max / IMPORT_MEMORY_SHARE_DIVISOR) as usize)),
+            imports: Arc::new(Semaphore::new(
+                (kibibytes_max / IMPORT_MEMORY_SHARE_DIVISOR) as usize,
+            )),
             drafts: Arc::new(Semaphore::new(
                 (kibibytes_max / PARTIAL_RESPONSE_MEMORY_DIVISOR) as usize,
             )),
@@ -208,7 +210,7 @@ impl Admission {
         let wanted = bytes
             .div_ceil(1024)
             .min((self.kibibytes_max / PARTIAL_RESPONSE_MEMORY_DIVISOR) as usize);
-        if bytes <= SMALL_PARTIAL_RESPONSE_BYTES || wanted <= held {
+        if bytes <= UNRESERVED_RESPONSE_BYTES_MAX || wanted <= held {
             return Ok(());
         }
         let more = u32::try_from(wanted - held).unwrap_or(u32::MAX);
@@ -338,10 +340,10 @@ mod tests {
         }
         let mut next = ResponseReservation::default();
         admission
-            .grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES)
+            .grow_reservation(&mut next, UNRESERVED_RESPONSE_BYTES_MAX)
             .unwrap();
         let refusal = admission
-            .grow_reservation(&mut next, SMALL_PARTIAL_RESPONSE_BYTES + 1)
+            .grow_reservation(&mut next, UNRESERVED_RESPONSE_BYTES_MAX + 1)
             .unwrap_err();
         assert_eq!(refusal.reason(), Reason::Overloaded);
         assert!(admission.admit(WorkKind::Write, 4 << 20).is_ok());

@@ -10,7 +10,7 @@
 //! again.
 //!
 //! Until a quorum has agreed once since the start, the node moves the log clock by at most
-//! [`STEP_MS_MAX`]: after a power cut, a machine's clock may be years ahead.
+//! [`FOLLOWED_CLOCK_STEP_MS_MAX`]: after a power cut, a machine's clock may be years ahead.
 //! [`steady_time`](super::steady_time) handles the case that all clocks are wrong together.
 
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -21,7 +21,7 @@ use holdfast_types::{Clock, Millis, approximate_duration_text};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::steady_time::STEP_MS_MAX;
+use super::steady_time::FOLLOWED_CLOCK_STEP_MS_MAX;
 use crate::metric_definitions::{CLOCK_OFFSET_MILLISECONDS, CLOCK_OFFSET_SECONDS};
 
 /// How long an item or a one-time code may still be served after its expiry, in milliseconds. This
@@ -69,7 +69,7 @@ impl ClockGuard {
     ///
     /// A quorum confirms the clock as it was at the beginning of the round. If the clock jumps
     /// during the round, the peers that answered before the jump have not agreed with its new time.
-    pub fn record_round(&self, began: (Millis, Instant), mut ahead_ms: Vec<i64>, voters: usize) {
+    pub fn record_clock_comparison(&self, began: (Millis, Instant), mut ahead_ms: Vec<i64>, voters: usize) {
         let near = |ahead: &&i64| ahead.abs() <= self.offset_ms_max;
         let agreeing = 1 + ahead_ms.iter().filter(near).count();
         if agreeing > voters / 2 {
@@ -97,7 +97,7 @@ impl ClockGuard {
     /// the newest entry.
     pub fn may_timestamp_entry(&self, now: Millis, log_clock: Millis) -> bool {
         let believed = match self.last_confirmation() {
-            None => now <= log_clock.plus(STEP_MS_MAX),
+            None => now <= log_clock.plus(FOLLOWED_CLOCK_STEP_MS_MAX),
             Some((then, at)) => {
                 let elapsed = u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX);
                 let jumped = now.0.abs_diff(then.plus(elapsed).0);
@@ -192,7 +192,7 @@ mod tests {
             (&[-700, -900, -600, 4], 600, false),
         ];
         for (ahead, offset, trusted) in table {
-            guard.record_round(clock_reading(Millis(0)), ahead.to_vec(), 3);
+            guard.record_clock_comparison(clock_reading(Millis(0)), ahead.to_vec(), 3);
             assert_eq!(
                 (guard.offset_ms(), guard.is_offset_tolerable()),
                 (offset, trusted),
@@ -205,11 +205,11 @@ mod tests {
     fn the_estimate_corrects_a_wrong_clock() {
         let (guard, now) = (ClockGuard::new(500), Millis(1_000_000));
         assert_eq!(guard.estimate(now), now);
-        guard.record_round(clock_reading(now), vec![20, -3], 3);
+        guard.record_clock_comparison(clock_reading(now), vec![20, -3], 3);
         assert!(guard.estimate(now.minus(60_000)) >= now, "it was set back");
-        guard.record_round(clock_reading(now), vec![9_000, 9_000], 3);
+        guard.record_clock_comparison(clock_reading(now), vec![9_000, 9_000], 3);
         assert_eq!(guard.estimate(now), now.plus(9_000));
-        guard.record_round(clock_reading(now), vec![-9_000, -9_000], 3);
+        guard.record_clock_comparison(clock_reading(now), vec![-9_000, -9_000], 3);
         assert_eq!(guard.estimate(now), now.minus(9_000));
     }
 
@@ -220,7 +220,7 @@ mod tests {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         metrics::with_local_recorder(&recorder, || {
             // This clock is a quarter of a second ahead of the others.
-            ClockGuard::new(500).record_round(clock_reading(Millis(0)), vec![-250, -250], 3);
+            ClockGuard::new(500).record_clock_comparison(clock_reading(Millis(0)), vec![-250, -250], 3);
         });
         let metrics = recorder.handle().render();
         for line in [
@@ -237,15 +237,15 @@ mod tests {
         let (log_clock, years_later) = (Millis(1_000_000), Millis(100_000_000_000));
         assert!(guard.may_timestamp_entry(log_clock.plus(1_000), log_clock));
         assert!(!guard.may_timestamp_entry(years_later, log_clock));
-        guard.record_round(clock_reading(years_later), vec![9_000], 3);
+        guard.record_clock_comparison(clock_reading(years_later), vec![9_000], 3);
         assert!(
             !guard.may_timestamp_entry(years_later, log_clock),
             "the one peer that answered does not agree"
         );
-        guard.record_round(clock_reading(years_later), vec![20], 3);
+        guard.record_clock_comparison(clock_reading(years_later), vec![20], 3);
         assert!(guard.may_timestamp_entry(years_later, log_clock));
         let alone = ClockGuard::new(500);
-        alone.record_round(clock_reading(years_later), vec![], 1);
+        alone.record_clock_comparison(clock_reading(years_later), vec![], 1);
         assert!(
             alone.may_timestamp_entry(years_later, log_clock),
             "a cluster of one has no peers to ask"
@@ -256,13 +256,13 @@ mod tests {
     fn a_clock_that_jumped_is_not_trusted_until_a_quorum_agrees_again() {
         let guard = ClockGuard::new(500);
         let (log_clock, now) = (Millis(1_000_000), Millis(1_000_100));
-        guard.record_round(clock_reading(now), vec![20, -3], 3);
+        guard.record_clock_comparison(clock_reading(now), vec![20, -3], 3);
         assert!(guard.may_timestamp_entry(now.plus(200), log_clock));
         assert!(!guard.may_timestamp_entry(now.plus(15 * 60_000), log_clock));
         assert!(!guard.may_timestamp_entry(now.plus(2_000), log_clock));
         assert!(!guard.may_timestamp_entry(now.minus(2_000), log_clock));
         // The clock was corrected, and the peers agree with it.
-        guard.record_round(clock_reading(now.plus(2_000)), vec![20, -3], 3);
+        guard.record_clock_comparison(clock_reading(now.plus(2_000)), vec![20, -3], 3);
         assert!(guard.may_timestamp_entry(now.plus(2_100), log_clock));
     }
 
@@ -273,7 +273,7 @@ mod tests {
         let began = clock_reading(now);
         // All peers were asked before the jump, but the round ends after it.
         let jumped = now.plus(18 * 60_000);
-        guard.record_round(began, vec![20, -3, 5, 1], 5);
+        guard.record_clock_comparison(began, vec![20, -3, 5, 1], 5);
         assert!(!guard.may_timestamp_entry(jumped, log_clock));
         assert!(guard.may_timestamp_entry(now.plus(100), log_clock));
     }

@@ -8,8 +8,8 @@ mod simulated;
 mod threads;
 
 #[cfg(not(madsim))]
-pub use self::real::{cores, process_file};
+pub use self::real::{cores, read_proc_self_file};
 #[cfg(madsim)]
-pub use self::simulated::{Threads, cores, process_file, yield_cpu};
+pub use self::simulated::{Threads, cores, read_proc_self_file, yield_cpu};
 #[cfg(not(madsim))]
 pub use self::threads::{Threads, yield_cpu};

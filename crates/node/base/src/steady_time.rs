@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// The largest difference from the wall clocks that the steady time follows, in milliseconds.
-pub const STEP_MS_MAX: u64 = 60_000;
+pub const FOLLOWED_CLOCK_STEP_MS_MAX: u64 = 60_000;
 /// After the wall clocks were set back, the steady time runs slower by
 /// `1 / CLOCK_SLEW_RATE_DIVISOR` until they catch up. So a small step back extends a TTL by at most
 /// that fraction. Forward steps may accumulate at the same rate.
@@ -98,7 +98,8 @@ impl TimeAnchor {
 
     fn read(&self, elapsed_ms: u64, wall: Option<Millis>, log: Stamp) -> SteadyTimeReading {
         let steady = self.extrapolate(elapsed_ms, log);
-        let near = steady.minus(STEP_MS_MAX)..=steady.plus(STEP_MS_MAX.saturating_sub(self.stepped_ms));
+        let near = steady.minus(FOLLOWED_CLOCK_STEP_MS_MAX)
+            ..=steady.plus(FOLLOWED_CLOCK_STEP_MS_MAX.saturating_sub(self.stepped_ms));
         let follows_any_jump = planted!("leap-followed") || planted!("jumped-clock-believed");
         // With an empty log, always follow the wall clock: there is no data that a clock jump could
         // expire.
@@ -150,7 +151,9 @@ impl SteadyTime {
             (anchor.is_witnessed, anchor.apart_since) = (log != Stamp(0), None);
         } else if wall.is_some() {
             reached!("clock.leap-not-followed");
-            anchor.stepped_ms = anchor.stepped_ms.saturating_sub(elapsed_ms / CLOCK_SLEW_RATE_DIVISOR);
+            anchor.stepped_ms = anchor
+                .stepped_ms
+                .saturating_sub(elapsed_ms / CLOCK_SLEW_RATE_DIVISOR);
             anchor.apart_since.get_or_insert((Instant::now(), log));
         }
         anchor.stamp = log.era().at(reading.time);

@@ -56,7 +56,9 @@ pub(crate) fn authorize_locally(shard: &Shard, callers: Callers, call: &Call) ->
         Callers::All => Ok(()),
         Callers::With(roles) => {
             require(shard, &call.caller, call.realm.as_ref(), roles).or_else(|refusal| match &call.realm {
-                Some(realm) if purged::allows_pipeline_of_purged_realm(shard, realm, &call.caller, roles) => {
+                Some(realm)
+                    if purged::is_former_pipeline_of_purged_realm(shard, realm, &call.caller, roles) =>
+                {
                     Ok(())
                 }
                 _ => Err(refusal),

@@ -23,7 +23,7 @@ use holdfast_api::methods::{self, Method};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
-use holdfast_node_base::steady_time::STEP_MS_MAX;
+use holdfast_node_base::steady_time::FOLLOWED_CLOCK_STEP_MS_MAX;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
@@ -389,7 +389,7 @@ impl PendingBatches {
             // Each batch needs a unique timestamp, so timestamps increase. They restart at the
             // current time only after the clock was set far back.
             let (now, next) = (calls.shard.steady_now(), self.last.plus(1));
-            self.last = if next > now.plus(STEP_MS_MAX) {
+            self.last = if next > now.plus(FOLLOWED_CLOCK_STEP_MS_MAX) {
                 now
             } else {
                 now.max(next)

@@ -143,7 +143,7 @@ async fn check_mutation(
     )
     .await?;
     if let Some(transaction) = mutation.operation.transaction() {
-        collections::require_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
+        collections::require_access_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }
     // A migration request may just compare an account with the source database. It then writes
     // nothing, so the write path checks no role. But the result reveals information about the

@@ -31,7 +31,7 @@ use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, reason_is_final_for_request_id};
 
 use crate::call::Call;
-use crate::forwardable::{TypeErasedRequest, Forwardable, RequestAndResponse};
+use crate::forwardable::{Forwardable, RequestAndResponse, TypeErasedRequest};
 use crate::{Calls, access};
 
 /// How long the router waits for a leader before it reports that there is none. Longer than two

@@ -78,7 +78,12 @@ impl Drop for ForwardedRequestObserver<'_> {
 }
 
 /// Logs a request if it was slow, and exports its spans if its trace is sampled.
-fn log_and_trace_request(calls: &Calls, ended: &FinishedRequest<'_>, trace: &TraceContext, timeline: &Timeline) {
+fn log_and_trace_request(
+    calls: &Calls,
+    ended: &FinishedRequest<'_>,
+    trace: &TraceContext,
+    timeline: &Timeline,
+) {
     // Metrics count a forwarded request only on the node that received it from the client.
     if calls
         .slow_requests

@@ -118,7 +118,7 @@ impl IssuerSection {
     }
 
     /// Whether this issuer's callers are named by their email address.
-    pub fn names_by_email(&self) -> bool {
+    pub fn names_callers_by_email(&self) -> bool {
         self.claim == "email"
     }
 }

@@ -20,7 +20,8 @@ impl Config {
             own.chain(listed.map(|(at, name)| (format!("automation.leader_zones[{at}]"), name)))
         {
             if !is_valid_name(name) || name.len() > ZONE_NAME_BYTES_MAX {
-                let why = format!("{name:?} must be 1 to {ZONE_NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`");
+                let why =
+                    format!("{name:?} must be 1 to {ZONE_NAME_BYTES_MAX} letters, digits, `-`, `_` and `.`");
                 problems.add(field, why);
             }
         }

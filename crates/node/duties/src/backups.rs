@@ -318,7 +318,11 @@ mod tests {
         for index in [3, 3, 7, 12] {
             backups.remember_state_digest(index, [index as u8; 16]);
         }
-        let found = |first, last| backups.last_state_digest_between(first, last).map(|(index, _)| index);
+        let found = |first, last| {
+            backups
+                .last_state_digest_between(first, last)
+                .map(|(index, _)| index)
+        };
         assert_eq!(found(1, 2), None);
         assert_eq!(found(1, 9), Some(7));
         assert_eq!(found(8, 11), None);

@@ -153,7 +153,7 @@ pub fn alarm_conditions(node: &Node) -> Vec<Condition> {
         found.push(Condition { kind, member, what });
     };
     let mut expiring = expiry_warnings(tls, node.clock.now());
-    if tls.own_is_revoked() {
+    if tls.is_own_certificate_revoked() {
         expiring.push("the certificate in tls.cert is revoked".to_owned());
     }
     if !expiring.is_empty() {
@@ -163,7 +163,7 @@ pub fn alarm_conditions(node: &Node) -> Vec<Condition> {
         );
         raise(v1::AlarmKind::CertificateExpires, what);
     }
-    let mut clients = tls.expiring_clients(node.clock.now());
+    let mut clients = tls.expiring_client_warnings(node.clock.now());
     if clients.len() > CLIENTS_PER_ALARM_MAX {
         let more = clients.split_off(CLIENTS_PER_ALARM_MAX).len();
         clients.push(format!("{more} more expire later"));

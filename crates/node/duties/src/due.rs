@@ -127,8 +127,11 @@ async fn execute_due_changes(
             // single cleanup may need many steps.
             let steps = (urgent.unwrap_or(0) / rows.len()).clamp(1, pace.entries);
             unfinished.extend(
-                budget::run_unthrottled_if(urgent.is_some(), run_step_of_due_changes(calls, task, pace, rows, steps))
-                    .await?,
+                budget::run_unthrottled_if(
+                    urgent.is_some(),
+                    run_step_of_due_changes(calls, task, pace, rows, steps),
+                )
+                .await?,
             );
         }
         due = unfinished;

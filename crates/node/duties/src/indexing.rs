@@ -71,7 +71,7 @@ async fn index_accounts(
         task.acquire_step_permit().await,
     );
     let on_disk = task
-        .read(move |input| sweep::uncached_index_list_keys(&*input.view, number, &all))
+        .read(move |input| sweep::keys_to_prefetch_for_sweep(&*input.view, number, &all))
         .await?;
     // Prefetch these rows, so that the indexing steps below find them in memory.
     for rows in on_disk.chunks(READS_PER_STEP) {

@@ -20,7 +20,7 @@ use holdfast_markers::{planted, reached};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::steady_time::{STEP_MS_MAX, SteadyTimeReading};
+use holdfast_node_base::steady_time::{FOLLOWED_CLOCK_STEP_MS_MAX, SteadyTimeReading};
 use holdfast_node_shard::Shard;
 use holdfast_node_write::proposal::{self, ProposalOutcome, proposal_outcome};
 use holdfast_node_write::{Writer, feature_level};
@@ -151,7 +151,7 @@ impl<'s> ClockReadings<'s> {
     fn can_set_log_clock_back(&self) -> bool {
         let unconfirmed_ms = self.record.value.unconfirmed_ms;
         unconfirmed_ms > 0
-            && (1..=unconfirmed_ms + STEP_MS_MAX).contains(&self.steady.backward_jump_ms())
+            && (1..=unconfirmed_ms + FOLLOWED_CLOCK_STEP_MS_MAX).contains(&self.steady.backward_jump_ms())
             && self.shard.quorum_confirmed_time().is_some()
             && self.log.era().next().is_some()
             && !planted!("clock-never-returns")
@@ -212,7 +212,7 @@ impl<'s> ClockReadings<'s> {
         };
         // The remaining part of the clock jump may be a real outage, or a smaller clock error.
         match record.value.unconfirmed_ms.saturating_sub(by_ms) {
-            rest_ms if rest_ms > STEP_MS_MAX && !is_confirmed => {
+            rest_ms if rest_ms > FOLLOWED_CLOCK_STEP_MS_MAX && !is_confirmed => {
                 (record.value.unconfirmed_ms, record.value.since_stamp) = (rest_ms, next.0);
                 record.value.confirm_time_ms = jump_auto_confirm_time_ms(rest_ms, wall);
             }
@@ -229,7 +229,7 @@ impl<'s> ClockReadings<'s> {
 
     async fn propose(&self, body: Body, time: Millis) -> Result<(), Failure> {
         let (term, deadline) = (
-            proposal::leader_term_in_outage(self.shard)?,
+            proposal::leader_term_even_after_outage(self.shard)?,
             Deadline::after(PROPOSAL_TIMEOUT),
         );
         let time = self.log.era().at(time);
@@ -259,7 +259,9 @@ pub fn alarm_condition(shard: &Shard) -> Option<Condition> {
     const DEFERRED_WORK_TEXT: &str = "Purges, retention, the ends of quarantines and restrictions, and the deletion of old records \
                         and backups";
     const CONFIRM_HINT: &str = "run `holdfast cluster confirm-time`";
-    let now = ClockReadings::of(shard).ok().filter(|_| shard.leadership().is_me)?;
+    let now = ClockReadings::of(shard)
+        .ok()
+        .filter(|_| shard.leadership().is_me)?;
     let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
     let what = if steady.backward_jump_ms() > 0 {
         let upgrade = match shard.has(Feature::ClockCorrection) {

@@ -34,7 +34,13 @@ pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
                 return Ok(None);
             }
             let oldest = input.safe_time.minus(days * DAY_MS);
-            let writes = schema::audit::expired(&*input.view, kind, oldest, mib << 20, AUDIT_ROWS_DELETED_PER_STEP_MAX)?;
+            let writes = schema::audit::expired(
+                &*input.view,
+                kind,
+                oldest,
+                mib << 20,
+                AUDIT_ROWS_DELETED_PER_STEP_MAX,
+            )?;
             *is_done = writes.len() < AUDIT_ROWS_DELETED_PER_STEP_MAX;
             Ok((!writes.is_empty()).then(|| {
                 ScanStep::write(Mutation {

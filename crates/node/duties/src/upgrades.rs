@@ -45,7 +45,9 @@ pub async fn backfill_storage_usage(task: &Task) -> Result<(), Failure> {
     };
     let counted = task.scan((None::<AccountId>, Usage::default()), move |_, (last, sum)| {
         let after = last.take();
-        for account in schema::account::accounts_after(&*view, &realm, after.as_ref()).take(ACCOUNTS_PER_BACKFILL_STEP) {
+        for account in
+            schema::account::accounts_after(&*view, &realm, after.as_ref()).take(ACCOUNTS_PER_BACKFILL_STEP)
+        {
             let account = account?.value;
             *sum = *sum + usage_of(&account);
             *last = Some(account.id);

@@ -269,7 +269,7 @@ pub fn alarm_conditions(members: &Members, status: &GroupStatus) -> impl Iterato
         .shard
         .group
         .recent_cluster_id_conflict()
-        .or_else(|| members.shard.later_bootstrap());
+        .or_else(|| members.shard.unresolved_cluster_id_conflict());
     let found = [
         (
             v1::AlarmKind::NotFounded,

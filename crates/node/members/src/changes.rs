@@ -101,7 +101,7 @@ async fn add_member(
     let mut location = roster::location(shard, node)?;
     let mut addresses = from_message(addresses);
     match status.members.iter().find(|member| member.id == node) {
-        Some(known) if !known.addresses.same_ports(&addresses) => {
+        Some(known) if !known.addresses.has_same_addresses(&addresses) => {
             return Err(Failure::new(
                 Reason::MemberExists,
                 format!(
@@ -356,7 +356,8 @@ async fn set_addresses(
     require_expected_membership_id(&status, &terms)?;
     require_member(&status, node)?;
     let addresses = from_message(addresses);
-    let is_known = |member: &MemberStatus| member.id == node && member.addresses.same_ports(&addresses);
+    let is_known =
+        |member: &MemberStatus| member.id == node && member.addresses.has_same_addresses(&addresses);
     if status.members.iter().any(is_known) && !terms.validate_only {
         return Ok(None);
     }
@@ -391,7 +392,11 @@ async fn set_addresses(
 }
 
 /// Refuses to give a read replica a vote. `field` is the request field with the node's ID.
-pub(super) fn require_not_read_replica(location: &Location, node: NodeId, field: &str) -> Result<(), Rejection> {
+pub(super) fn require_not_read_replica(
+    location: &Location,
+    node: NodeId,
+    field: &str,
+) -> Result<(), Rejection> {
     if !location.read_replica || planted!("replica-gets-a-vote") {
         return Ok(());
     }
@@ -409,7 +414,10 @@ fn is_voter(status: &GroupStatus, node: NodeId) -> bool {
 
 /// Refuses a request whose expected membership ID is not the current one. The consensus layer
 /// checks this again when it makes the change.
-fn require_expected_membership_id(status: &GroupStatus, terms: &MembershipChangeOptions) -> Result<(), Failure> {
+fn require_expected_membership_id(
+    status: &GroupStatus,
+    terms: &MembershipChangeOptions,
+) -> Result<(), Failure> {
     match &terms.expected_membership_id {
         Some(expected) if *expected != status.membership_id => {
             Err(stale_membership_error(&status.membership_id))

@@ -79,7 +79,9 @@ impl ProbeReply {
 ///
 /// A majority is not enough: if two of three initial members lost their disks one after the other,
 /// they could bootstrap a second cluster beside the node that still has the data.
-pub(super) async fn require_all_members_empty(shard: &Shard) -> Result<BTreeMap<NodeId, Directory>, InitError> {
+pub(super) async fn require_all_members_empty(
+    shard: &Shard,
+) -> Result<BTreeMap<NodeId, Directory>, InitError> {
     let (me, answers) = (shard.node.id(), probe_initial_members(&shard.node).await);
     check_probe_replies(shard, &answers)?;
     let mut directories = BTreeMap::from([(me, shard.group.directory())]);
@@ -150,7 +152,10 @@ pub(super) async fn require_empty_seeds(shard: &Shard) -> Result<(), InitError> 
 /// Checks that this node can still join its cluster, after it has stored the initial Raft
 /// membership.
 pub(super) async fn require_joinable(shard: &Shard) -> Result<(), InitError> {
-    Ok(check_probe_replies(shard, &probe_initial_members(&shard.node).await)?)
+    Ok(check_probe_replies(
+        shard,
+        &probe_initial_members(&shard.node).await,
+    )?)
 }
 
 /// Describes the initial members that do not answer at their addresses. Any one of them blocks the

@@ -113,7 +113,7 @@ pub async fn poll_periodically(members: Arc<Members>) {
         members
             .node
             .clock_guard
-            .record_round(began, round.ahead_ms, round.voters);
+            .record_clock_comparison(began, round.ahead_ms, round.voters);
         members.shard.advance_time();
         divergence::compare_replicas(&members, others, status.voter_sets).await;
         handover.transfer_if_unfit(&members.shard).await;
@@ -213,7 +213,7 @@ mod tests {
         disk.record_full_peers(round.disks_nearly_full, round.voters);
         assert!(disk.quorum_nearly_full(), "only this node would be left");
         let clock = ClockGuard::new(500);
-        clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
+        clock.record_clock_comparison((Millis(0), Instant::now()), round.ahead_ms, round.voters);
         assert!(!clock.is_confirmed_by_quorum(), "no other voter agrees");
 
         // Unreachable learners do not keep a quorum from agreeing.
@@ -226,7 +226,7 @@ mod tests {
         for role in [MemberRole::Voter, MemberRole::Learner, MemberRole::Learner] {
             round.count_member(role, None);
         }
-        clock.record_round((Millis(0), Instant::now()), round.ahead_ms, round.voters);
+        clock.record_clock_comparison((Millis(0), Instant::now()), round.ahead_ms, round.voters);
         assert!(clock.is_confirmed_by_quorum());
     }
 }

@@ -103,7 +103,8 @@ impl Reachability {
             let mut sets = status.voter_sets.iter();
             sets.all(|set| 2 * set.iter().filter(|id| counts(id)).count() > set.len())
         };
-        let complains = |contact: &MemberReachability| contact.complaints >= CONSECUTIVE_UNREACHABLE_REPORTS_MIN;
+        let complains =
+            |contact: &MemberReachability| contact.complaints >= CONSECUTIVE_UNREACHABLE_REPORTS_MIN;
         if is_majority(&|id| *id == status.node_id || contact(id).is_some_and(|one| !complains(one))) {
             return None;
         }
@@ -197,8 +198,20 @@ mod tests {
     fn a_leader_hands_over_only_if_that_helps() {
         assert_eq!(better_connected_voter(2, [&[1], &[1]]), Some(2));
         assert_eq!(better_connected_voter(2, [&[1, 3], &[1]]), Some(3));
-        assert_eq!(better_connected_voter(1, [&[1], &[1]]), None, "an outage has just ended");
-        assert_eq!(better_connected_voter(2, [&[1], &[]]), None, "a majority can call");
-        assert_eq!(better_connected_voter(2, [&[1, 3], &[1, 2]]), None, "no other could lead");
+        assert_eq!(
+            better_connected_voter(1, [&[1], &[1]]),
+            None,
+            "an outage has just ended"
+        );
+        assert_eq!(
+            better_connected_voter(2, [&[1], &[]]),
+            None,
+            "a majority can call"
+        );
+        assert_eq!(
+            better_connected_voter(2, [&[1, 3], &[1, 2]]),
+            None,
+            "no other could lead"
+        );
     }
 }

@@ -174,7 +174,13 @@ async fn execute_step(calls: &Calls, status: &GroupStatus, step: MembershipStep)
     let call = Call::internal(MEMBERSHIP_CHANGE_TIMEOUT);
     match step {
         MembershipStep::TakeIn { old, new } => {
-            Box::pin(add_rebuilt_node(&calls.writer, &call, (old, new), REBUILD_REASON_TEXT)).await
+            Box::pin(add_rebuilt_node(
+                &calls.writer,
+                &call,
+                (old, new),
+                REBUILD_REASON_TEXT,
+            ))
+            .await
         }
         MembershipStep::Replace { old, new } => {
             standbys::replace_voter(calls, &call, status, (old, new), REBUILD_REASON_TEXT).await

@@ -41,7 +41,8 @@ pub fn with_removal_notice(shard: &Shard, header: Option<ForwardHeader>, refusal
 
 /// Stops this node if a refusal says that it was removed.
 pub(super) fn stop_if_removed(shard: &Shard, refusal: &Status) {
-    let membership = ErrorView::of(refusal).and_then(|view| view.metadata.get(REMOVED_BY_METADATA_KEY).cloned());
+    let membership =
+        ErrorView::of(refusal).and_then(|view| view.metadata.get(REMOVED_BY_METADATA_KEY).cloned());
     if let Some(sender_removed_by) = membership {
         joining::stop_if_removed(
             shard,

@@ -44,7 +44,7 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         Phase::Starting => Readiness::Starting,
         Phase::Draining => Readiness::Draining,
         Phase::Stopping | Phase::Stopped => Readiness::Stopping,
-        Phase::Serving if shard.later_bootstrap().is_some() => Readiness::SecondCluster,
+        Phase::Serving if shard.unresolved_cluster_id_conflict().is_some() => Readiness::SecondCluster,
         // A cluster that a restore has replaced (fenced) still serves reads, but they miss all
         // writes to the restored cluster.
         Phase::Serving if shard.successor().is_some() => Readiness::Replaced,

@@ -45,7 +45,7 @@ fn measure_change_log_age(input: &StepInput) -> Result<Option<v1::LogReach>, Eng
     }
     let entries_max = input.shard.node.config.history.change_entries;
     let has_all_entries =
-        entries_max > 0 && input.shard.group.changes_after(floor) >= log_full_threshold(entries_max);
+        entries_max > 0 && input.shard.group.change_count_after(floor) >= log_full_threshold(entries_max);
     let is_full = floor > 0
         && (has_all_entries || log.oldest_index_within_bytes(log_full_threshold(bytes_max))? > floor);
     Ok(oldest.map(|oldest| retained_history_message("changes".to_owned(), oldest, retention_ms, is_full)))
@@ -58,7 +58,8 @@ fn measure_audit_log_age(input: &StepInput, kind: AuditKind) -> Result<Option<v1
     let (days, mib) = input.shard.node.config.audit.limits(kind);
     let is_full =
         !audit::expired(&*input.view, kind, Millis(0), log_full_threshold(mib << 20), 1)?.is_empty();
-    Ok(oldest.map(|oldest| retained_history_message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
+    Ok(oldest
+        .map(|oldest| retained_history_message(format!("audit.{name}"), oldest, days * 86_400_000, is_full)))
 }
 
 /// The size from which a change log or audit log counts as full. It is below `limit`, because

@@ -30,13 +30,13 @@ impl ProcessUsage {
 }
 
 fn resident_bytes() -> Option<u64> {
-    let status = host::process_file("status")?;
+    let status = host::read_proc_self_file("status")?;
     let kib = status.split_once("VmRSS:")?.1.split_whitespace().next()?;
     Some(kib.parse::<u64>().ok()? << 10)
 }
 
 fn cpu_ticks() -> Option<u64> {
-    let stat = host::process_file("stat")?;
+    let stat = host::read_proc_self_file("stat")?;
     // The fields `utime` and `stime`. The program's name before them may contain spaces.
     let times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(2);
     times.map(|ticks| ticks.parse::<u64>().ok()).sum()

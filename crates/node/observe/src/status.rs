@@ -20,7 +20,9 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
     let usage = observer.shard.engine.usage().unwrap_or_default();
     let serving = match observer.node.lifecycle.phase() {
         Phase::Starting => v1::ServingState::Starting,
-        Phase::Serving if observer.shard.later_bootstrap().is_some() => v1::ServingState::Starting,
+        Phase::Serving if observer.shard.unresolved_cluster_id_conflict().is_some() => {
+            v1::ServingState::Starting
+        }
         Phase::Serving if observer.shard.group.confirmed_leader().is_none() => v1::ServingState::NoQuorum,
         Phase::Serving if !health::has_caught_up(observer) => v1::ServingState::Starting,
         Phase::Serving => v1::ServingState::Serving,

@@ -197,7 +197,9 @@ fn shared_read_barrier(
 ) -> impl Future<Output = Option<BarrierResult>> + use<> {
     let deadline = batch.deadline;
     holdfast_consensus::with_trace_parent(batch.trace.to_header(), async move {
-        let _permit = shard.admit(WorkKind::Read, calls * WAITING_READ_OVERHEAD_BYTES).ok()?;
+        let _permit = shard
+            .admit(WorkKind::Read, calls * WAITING_READ_OVERHEAD_BYTES)
+            .ok()?;
         if planted!("batch-skips-its-barrier") {
             return Some(Ok(()));
         }
@@ -316,7 +318,7 @@ impl Batch {
             .extensions_mut()
             .insert(BatchedCallContext { call, arrival });
         let work = async {
-            let answer = reads::after_barrier(passed, handle(&self.service, request)).await;
+            let answer = reads::with_barrier_result(passed, handle(&self.service, request)).await;
             let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
             self.outbox.put_response(index, answer.map(encoded));
         };

@@ -248,7 +248,11 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Runs a job if its caller has a role for this method, and is within its rate limit.
-    async fn run_authorized(&self, job: Box<dyn TypeErasedJob + '_>, permit: Option<Permit>) -> Result<(), Failure> {
+    async fn run_authorized(
+        &self,
+        job: Box<dyn TypeErasedJob + '_>,
+        permit: Option<Permit>,
+    ) -> Result<(), Failure> {
         self.check_roles().await?;
         // Check the rate limit after authorization, so that an unauthorized caller cannot use up a
         // realm's limit.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_backup::time_text;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_base::steady_time::STEP_MS_MAX;
+use holdfast_node_base::steady_time::FOLLOWED_CLOCK_STEP_MS_MAX;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
@@ -26,10 +26,10 @@ impl ExecuteOnLeader<Service> for v1::ConfirmTimeRequest {
         _permit: Option<Arc<Permit>>,
     ) -> Result<v1::ConfirmTimeResponse, Failure> {
         let (shard, (known, actor)) = (&calls.shard, members::confirm_time(self)?);
-        proposal::leader_term_in_outage(shard)?;
+        proposal::leader_term_even_after_outage(shard)?;
         read_barrier(shard, call.deadline).await?;
         let now = shard.node.clock.now();
-        if now.0.abs_diff(known.0) > STEP_MS_MAX || now > Stamp::TIME_MAX {
+        if now.0.abs_diff(known.0) > FOLLOWED_CLOCK_STEP_MS_MAX || now > Stamp::TIME_MAX {
             let why = format!(
                 "is {}, but the leader's clock shows {}; correct the clock that is wrong",
                 time_text(known),

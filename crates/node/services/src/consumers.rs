@@ -14,7 +14,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
-use holdfast_node_shard::purged::KnownRealm;
+use holdfast_node_shard::purged::LiveOrPurgedRealm;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
@@ -54,7 +54,7 @@ impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
         let decide = |view: &Arc<dyn View>| {
             let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
             let meant = (&name, cursor.as_ref().map(|cursor| cursor.realm));
-            let known = KnownRealm::find(shard, view, meant, (&call.caller, &[Role::Pipeline]))?;
+            let known = LiveOrPurgedRealm::find(shard, view, meant, (&call.caller, &[Role::Pipeline]))?;
             let (number, mut missed) = (known.number(), None);
             let mut row = consumer::read(&**view, number, &self.consumer).map_err(unreadable)?;
             let before = row.stamp.map(|_| row.value.clone());
@@ -78,7 +78,7 @@ impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
                 return Ok(WriteDecision::keep((number, row.value, missed)));
             }
             let mut mutation = row.mutation();
-            if let KnownRealm::Present(found) = &known {
+            if let LiveOrPurgedRealm::Present(found) = &known {
                 mutation.guards.push(realm::guard(found));
             }
             Ok(WriteDecision::write(mutation, (number, row.value, missed))
@@ -162,7 +162,8 @@ impl Read for v1::ListConsumersRequest {
         let shard = &calls.shard;
         let fresh = fresh_view(shard, &freshness, call.deadline).await?;
         let roles = [Role::Support, Role::Pipeline];
-        let number = KnownRealm::find(shard, &fresh.view, (&realm, None), (&call.caller, &roles))?.number();
+        let number =
+            LiveOrPurgedRealm::find(shard, &fresh.view, (&realm, None), (&call.caller, &roles))?.number();
         let all =
             consumer::all(&*fresh.view, number).map_err(|error| shard.stop_on_unreadable_row(&error))?;
         Ok(v1::ListConsumersResponse {
@@ -184,7 +185,8 @@ impl ExecuteOnLeader<Service> for v1::DeleteConsumerRequest {
             "the consumer",
             ReadFreshness::Acknowledged(call.deadline),
             |view| {
-                let number = KnownRealm::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
+                let number =
+                    LiveOrPurgedRealm::find(shard, view, (&name, None), (&call.caller, &[]))?.number();
                 let row = consumer::read(&**view, number, &self.consumer)
                     .map_err(|error| shard.stop_on_unreadable_row(&error))?;
                 Ok(row.stamp.map_or(WriteDecision::keep(number), |_| {

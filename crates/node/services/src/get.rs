@@ -25,7 +25,7 @@ use prost::Message;
 
 use super::account::RESPONSE_BYTES_MAX;
 use crate::leader_reads::Read;
-use crate::point_reads::{ReadFootprintFn, Found, PointRead, Query, ReadContext};
+use crate::point_reads::{Found, PointRead, Query, ReadContext, ReadFootprintFn};
 
 impl PointRead for v1::GetAccountRequest {
     type Query = GetAccount;
@@ -49,10 +49,8 @@ impl Query for GetAccount {
     }
 
     fn begin(&self, on: &ReadContext<'_>) -> Result<Option<Found<Self::Response>>, Failure> {
-        Ok(
-            cached_encoded_account(&on.fresh, &self.account, &self.mask)
-                .map(|account| account_response(account, on)),
-        )
+        Ok(cached_encoded_account(&on.fresh, &self.account, &self.mask)
+            .map(|account| account_response(account, on)))
     }
 
     fn read(&self, rows: &RowView, _: Millis) -> Result<Self::Rows, EngineError> {
@@ -137,7 +135,10 @@ async fn encoded_accounts(
     mask: &ReadMask,
     redactor: HoldRedactor<'_>,
 ) -> Result<Vec<Option<Bytes>>, Failure> {
-    let mut all: Vec<_> = ids.iter().map(|id| cached_encoded_account(fresh, id, mask)).collect();
+    let mut all: Vec<_> = ids
+        .iter()
+        .map(|id| cached_encoded_account(fresh, id, mask))
+        .collect();
     let others: Vec<usize> = (0..ids.len()).filter(|at| all[*at].is_none()).collect();
     let found = fresh.read_each(&others, |rows, at| accounts::read_account(rows, &ids[*at]));
     for (found, at) in found.await?.into_iter().zip(others) {

@@ -56,7 +56,7 @@ pub(super) async fn read_page(
         let inventory = fresh
             .read(|rows| rows.get::<kind::Inventory>(&account.id))
             .await?;
-        inventory.and_then(|row| row.value.newest_event(row.stamp))
+        inventory.and_then(|row| row.value.newest_event_stamp(row.stamp))
     } else {
         stamp
     };

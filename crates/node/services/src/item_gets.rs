@@ -16,8 +16,10 @@ use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
-use crate::item_reads::{declared_collection, read_item, found_or_error, invalid, realm_of, require_readable};
-use crate::point_reads::{ReadFootprintFn, Found, PointRead, Query, ReadContext, ReadyResponse};
+use crate::item_reads::{
+    declared_collection, found_or_error, invalid, read_item, realm_of, require_readable,
+};
+use crate::point_reads::{Found, PointRead, Query, ReadContext, ReadFootprintFn, ReadyResponse};
 
 impl PointRead for v1::GetItemRequest {
     type Query = GetItems;

@@ -103,7 +103,11 @@ pub(super) fn declared_collection<'f>(
 
 /// Reads an item. In a collection with unique keys, the account ID `-` means whichever account has
 /// the key.
-pub(super) fn read_item(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<Found<Option<Item>>, EngineError> {
+pub(super) fn read_item(
+    rows: &RowView,
+    key: &ItemKey,
+    clock: Millis,
+) -> Result<Found<Option<Item>>, EngineError> {
     let rules = || rows.realm().config.collections.get(&key.place.collection);
     if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
         return accounts::find_item(rows, rows.realm(), key, clock);
@@ -121,7 +125,7 @@ pub(super) fn read_item(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<
 pub(super) fn found_or_error<T>(found: Found<T>) -> Result<(AccountId, T), Problem> {
     match found {
         Found::In(account, value) => Ok((account, value)),
-        Found::Refused(refusal) => Err(Problem::items_unavailable(&refusal)),
+        Found::Refused(refusal) => Err(Problem::item_owner_not_readable(&refusal)),
         Found::Moving => Err(Rejection::ItemsMoving.into()),
     }
 }

@@ -18,7 +18,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::READS_FORWARDED_TOTAL;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::forwardable::{TypeErasedRequest, Forwardable, RequestAndResponse};
+use holdfast_node_calls::forwardable::{Forwardable, RequestAndResponse, TypeErasedRequest};
 use holdfast_node_calls::router;
 use holdfast_node_shard::Shard;
 use holdfast_wire::status::reason_is_final_for_request_id;

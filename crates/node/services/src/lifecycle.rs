@@ -39,7 +39,7 @@ impl Read for v1::GetHeldAccountRequest {
         let find = |rows: &RowView| {
             let mut holds = account.legal_holds.iter();
             Ok(holds
-                .find(|hold| hold.is_for(rows.realm(), &read.case_reference))
+                .find(|hold| hold.is_for_case(rows.realm(), &read.case_reference))
                 .cloned())
         };
         let hold = fresh.read(find).await?;

@@ -11,7 +11,7 @@ use holdfast_node_write::feature_level;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{RowView, passkey_sweep};
 use holdfast_types::{Account, AccountId, AccountState, Credential, Feature, Identifier, LoginActivity};
-use holdfast_wire::convert::credentials::{self as messages, LoginAccount};
+use holdfast_wire::convert::credentials::{self as messages, LoginAccountSelector};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -65,7 +65,10 @@ enum LoginLookupError {
 }
 
 impl LoginRows<'_> {
-    fn read_login_data(&self, wanted: &LoginAccount) -> Result<Result<LoginData, LoginLookupError>, EngineError> {
+    fn read_login_data(
+        &self,
+        wanted: &LoginAccountSelector,
+    ) -> Result<Result<LoginData, LoginLookupError>, EngineError> {
         let (account, matched) = match self.find_login_account(wanted)? {
             Ok(found) => found,
             Err(missing) => return Ok(Err(missing)),
@@ -86,23 +89,25 @@ impl LoginRows<'_> {
 
     fn find_login_account(
         &self,
-        wanted: &LoginAccount,
+        wanted: &LoginAccountSelector,
     ) -> Result<Result<(Account, Option<Identifier>), LoginLookupError>, EngineError> {
         Ok(match wanted {
-            LoginAccount::Passkey(raw_id) => match accounts::look_up_passkey(self, raw_id)? {
+            LoginAccountSelector::Passkey(raw_id) => match accounts::look_up_passkey(self, raw_id)? {
                 Some(account) => Ok((account, None)),
                 None if passkey_sweep::is_complete(self.rows.stored())? => Err(LoginLookupError::Passkey),
                 None => Err(LoginLookupError::PasskeyIndex),
             },
-            LoginAccount::Known(id) => match accounts::find_account(self, id)?.map(|row| row.value) {
+            LoginAccountSelector::Known(id) => match accounts::find_account(self, id)?.map(|row| row.value) {
                 Some(account) if account.state() != AccountState::Deleted => Ok((account, None)),
                 other => Err(LoginLookupError::Account(other.map(|account| account.state()))),
             },
-            LoginAccount::Typed(name) => match accounts::look_up_login(self, name, self.rows.realm())? {
-                LookupResult::Found(account, matched) => Ok((*account, Some(matched))),
-                LookupResult::Nothing => Err(LoginLookupError::Identifier),
-                LookupResult::Disagreement => Err(LoginLookupError::Disagreement),
-            },
+            LoginAccountSelector::Typed(name) => {
+                match accounts::look_up_login(self, name, self.rows.realm())? {
+                    LookupResult::Found(account, matched) => Ok((*account, Some(matched))),
+                    LookupResult::Nothing => Err(LoginLookupError::Identifier),
+                    LookupResult::Disagreement => Err(LoginLookupError::Disagreement),
+                }
+            }
         })
     }
 }
@@ -139,7 +144,7 @@ pub(super) async fn read_credential_list(
     let fresh = fresh_rows(shard, &read.realm, &read.freshness, deadline)
         .await?
         .with_read_mask(None);
-    let (wanted, with_credentials) = (LoginAccount::Known(read.account), true);
+    let (wanted, with_credentials) = (LoginAccountSelector::Known(read.account), true);
     let login = fresh.read(|rows| {
         LoginRows {
             rows,

@@ -19,7 +19,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use holdfast_api::methods::Audit;
 use holdfast_markers::reached;
-use holdfast_node_base::admission::{Permit, SMALL_PARTIAL_RESPONSE_BYTES};
+use holdfast_node_base::admission::{Permit, UNRESERVED_RESPONSE_BYTES_MAX};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
@@ -28,7 +28,7 @@ use holdfast_types::Millis;
 use tonic::{Response, Status};
 
 pub(crate) use self::query::{
-    ReadFootprintFn, Found, PointRead, Query, ReadContext, ReadyResponse, panic_error,
+    Found, PointRead, Query, ReadContext, ReadFootprintFn, ReadyResponse, panic_error,
 };
 use self::query::{InMemoryReadOutcome, PendingQueryRead, catch_panic};
 use crate::call_group::CallGroup;
@@ -91,7 +91,10 @@ struct CacheMiss<Q> {
 impl<M: PointRead> ReadBatch<'_, '_, M> {
     /// Admits the group, and answers its reads from memory or after one shared fetch.
     async fn admit_and_answer_reads(&mut self, calls: &Calls, call: &Call) {
-        let bytes = self.messages.iter().map(|one| one.encoded_len() + WAITING_READ_OVERHEAD_BYTES);
+        let bytes = self
+            .messages
+            .iter()
+            .map(|one| one.encoded_len() + WAITING_READ_OVERHEAD_BYTES);
         let admitted = async {
             let permit = self.call_group.permit(bytes.sum())?;
             self.call_group.check_roles().await.map(|()| permit)
@@ -164,7 +167,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
         }
         // Small reads need no memory reservation, so that large responses cannot block them.
         let large = readings.iter().map(Reading::bytes);
-        let kept = large.filter(|bytes| *bytes > SMALL_PARTIAL_RESPONSE_BYTES).sum();
+        let kept = large.filter(|bytes| *bytes > UNRESERVED_RESPONSE_BYTES_MAX).sum();
         // Fetched in chunks, because each row may be as large as a MiB.
         while !misses.is_empty() {
             let next = ..misses.len().min(READINGS_PER_FETCH);
@@ -213,8 +216,9 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             self.deferred.push((at, DeferredAction::Read(HEDGE_DELAY)));
             return false;
         }
-        let shown =
-            found.and_then(|found| handlers::redact_and_record_disclosure(on.calls, on.call, &self.messages[at], found.response));
+        let shown = found.and_then(|found| {
+            handlers::redact_and_record_disclosure(on.calls, on.call, &self.messages[at], found.response)
+        });
         (self.reply)(at, self.call_group.end(at, shown))
     }
 

@@ -45,7 +45,7 @@ impl RealmService for Service {
         // The leader may run an earlier release, which must refuse unknown rules instead of
         // ignoring them.
         let message = request.get_mut();
-        messages::add_new_rule_paths(message.realm.as_ref(), message.update_mask.as_mut());
+        messages::add_paths_unknown_to_old_releases(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, messages::update_realm).await
     }
 
@@ -54,7 +54,7 @@ impl RealmService for Service {
         mut request: Request<v1::CreateRealmRequest>,
     ) -> Result<Response<v1::CreateRealmResponse>, Status> {
         let message = request.get_mut();
-        messages::add_new_rule_paths(message.realm.as_ref(), message.update_mask.as_mut());
+        messages::add_paths_unknown_to_old_releases(message.realm.as_ref(), message.update_mask.as_mut());
         self.mutate(request, realm_life::create_realm).await
     }
 }
@@ -196,7 +196,7 @@ fn evaluate_realm_update(
     if update.validate_only {
         return Ok(WriteDecision::keep(realm));
     }
-    let feature = features::required_by_rules(&realm.config);
+    let feature = features::required_by_realm_config(&realm.config);
     Ok(WriteDecision::write(schema::realm::change(&found, &realm), realm)
         .requiring_feature(feature, call.deadline))
 }

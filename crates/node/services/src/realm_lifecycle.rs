@@ -18,7 +18,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{Deletion, Erasure, Feature, Realm, RealmId, Rejection, SearchIndexes};
 use holdfast_wire::convert::realm_life::{self, RealmChange};
-use holdfast_wire::convert::realms::{self as messages, NewRules};
+use holdfast_wire::convert::realms::{self as messages, RuleUpdates};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
 use prost::Message;
@@ -100,7 +100,7 @@ async fn change_realm<T: Sync>(
         .change("the realms", ReadFreshness::Acknowledged(call.deadline), |view| {
             rules::require(&calls.shard, &call.caller, None, &[])?;
             let (realm, mutation) = decide(&calls.shard, view, &request)?;
-            let feature = features::required_by_rules(&realm.config).max(Feature::Realms);
+            let feature = features::required_by_realm_config(&realm.config).max(Feature::Realms);
             Ok(match request.validate_only || mutation.writes.is_empty() {
                 true => WriteDecision::keep(realm),
                 false => WriteDecision::write(mutation, realm).requiring_feature(feature, call.deadline),
@@ -117,7 +117,7 @@ async fn change_realm<T: Sync>(
 fn evaluate_realm_creation(
     shard: &Shard,
     view: &Arc<dyn View>,
-    request: &RealmChange<(Option<RealmId>, NewRules)>,
+    request: &RealmChange<(Option<RealmId>, RuleUpdates)>,
 ) -> Result<RealmUpdate, Failure> {
     // Wait for the first leader to create the default realm, so that no other realm takes its name.
     realms::by_name(shard, view, &RealmId::default_realm())?;
@@ -223,7 +223,7 @@ fn set_deletion(
     realm: &Versioned<Realm>,
     deletion: Option<Deletion>,
 ) -> Result<RealmUpdate, Failure> {
-    let (after, mut mutation) = schema::realm::with_deletion(realm, deletion);
+    let (after, mut mutation) = schema::realm::change_deletion_state(realm, deletion);
     if shard.machine_state_in(view)?.has(Feature::RequestsInLedger) {
         let entry = schema::ledger::append(
             view,

@@ -41,7 +41,10 @@ impl ExecuteOnLeader<Service> for v1::RevokeCertificateRequest {
         if !revoke.undo {
             require_certificate_unused(&calls.shard, call, &revoke.serial).await?;
         }
-        let rules = change_access_rules(calls, call, |rules, now| set_certificate_revoked(rules, &revoke, now)).await?;
+        let rules = change_access_rules(calls, call, |rules, now| {
+            set_certificate_revoked(rules, &revoke, now)
+        })
+        .await?;
         Ok(v1::RevokeCertificateResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -62,7 +65,8 @@ impl ExecuteOnLeader<Service> for v1::StopCallerRequest {
             check_token_caller_name(&calls.node, "caller", &request.caller, true)?;
         }
         feature_level::ensure_feature(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
-        let rules = change_access_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
+        let rules =
+            change_access_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {
             access: Some(messages::to_message(&rules.value)),
             consistency_token: calls.shard.token(realms::DEFAULT, rules.index),
@@ -114,7 +118,11 @@ fn set_caller_stopped(
 }
 
 /// Adds or removes a revocation. Returns `false` if the rules already are as requested.
-fn set_certificate_revoked(rules: &mut AccessRules, revoke: &RevokeCertificate, now: Millis) -> Result<bool, Problem> {
+fn set_certificate_revoked(
+    rules: &mut AccessRules,
+    revoke: &RevokeCertificate,
+    now: Millis,
+) -> Result<bool, Problem> {
     match (revoke.undo, rules.revoked.contains_key(&revoke.serial)) {
         (false, true) | (true, false) => return Ok(false),
         (true, true) => rules.revoked.remove(&revoke.serial),

@@ -57,7 +57,7 @@ impl AccessService for Service {
                 name: name.to_owned(),
                 realm_rules: rules
                     .realm_roles_of(name)
-                    .map(|one| messages::realm_rule(name, one))
+                    .map(|one| messages::realm_rule_to_message(name, one))
                     .collect(),
                 certified: is_authenticated(&self.node, &call.caller),
                 enforced: transport::authenticates_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
@@ -157,7 +157,12 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
 /// Rejects a caller name that no bearer token can have, because a rule that blocks that name would
 /// silently have no effect. A rule that grants roles (`refuses` is `false`) may name a token issuer
 /// that is not configured yet.
-pub(super) fn check_token_caller_name(node: &Node, field: &str, name: &str, refuses: bool) -> Result<(), Problem> {
+pub(super) fn check_token_caller_name(
+    node: &Node,
+    field: &str,
+    name: &str,
+    refuses: bool,
+) -> Result<(), Problem> {
     let of_token = name
         .trim_start_matches(CALLER_PATTERN_PREFIX)
         .strip_prefix(TOKEN_CALLER_PREFIX);
@@ -168,7 +173,7 @@ pub(super) fn check_token_caller_name(node: &Node, field: &str, name: &str, refu
     let lower = name.to_ascii_lowercase();
     let why = match issuers.find(|one| one.name == named) {
         None if refuses => format!("names the issuer {named:?}, which the leader lacks in tls.issuers"),
-        Some(issuer) if issuer.names_by_email() && name != lower => {
+        Some(issuer) if issuer.names_callers_by_email() && name != lower => {
             format!("must have addresses in lower case, as in {lower:?}")
         }
         _ => return Ok(()),

@@ -20,7 +20,7 @@ use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Feature, Realm, SessionStampScope};
-use holdfast_wire::convert::mutations::{AccountChoice, WriteRequest};
+use holdfast_wire::convert::mutations::{TargetAccount, WriteRequest};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::convert::{lifecycle, realm_life, transactions};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
@@ -62,7 +62,7 @@ impl ExecuteOnLeader<Service> for v1::EndSessionRequest {
 /// Finds the session's current key, and adds it to an EndSession request. An invalid request is
 /// left unchanged, so that evaluation reports the error.
 async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) -> Result<(), Failure> {
-    let (AccountChoice::Named(account), Operation::Transact(transaction)) =
+    let (TargetAccount::Named(account), Operation::Transact(transaction)) =
         (&request.account, &mut request.operation)
     else {
         return Ok(());

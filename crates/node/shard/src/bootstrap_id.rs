@@ -69,7 +69,7 @@ impl Shard {
     /// # Errors
     /// If the location cannot be read, is reserved for another bootstrap, or is used by a cluster
     /// of which this one is a copy. This node must then change nothing there.
-    pub async fn check_location(&self, place: &Place) -> Result<bool, BackupError> {
+    pub async fn check_backup_location(&self, place: &Place) -> Result<bool, BackupError> {
         let found = place.bootstraps(&self.node.cluster_id().to_string()).await?;
         match found
             .iter()
@@ -86,7 +86,7 @@ impl Shard {
                     .read_applied(ledger::stages)
                     .map(|stages| stages.value.copy_of);
                 place
-                    .require_unused_by_originals(&originals.unwrap_or_default())
+                    .require_no_files_of_originals(&originals.unwrap_or_default())
                     .await?;
                 Ok(false)
             }
@@ -95,22 +95,22 @@ impl Shard {
 
     /// Marks the backup location as belonging to this cluster, by its bootstrap ID. Does nothing if
     /// the node has not joined a cluster.
-    pub async fn reserve_location(&self, place: &Place) -> Result<(), BackupError> {
+    pub async fn reserve_backup_location(&self, place: &Place) -> Result<(), BackupError> {
         // Check again, because the reservation may have changed while the caller waited for the
         // erasure ledger.
-        if self.check_location(place).await? {
+        if self.check_backup_location(place).await? {
             return Ok(());
         }
         if let Some(own) = self.group.bootstrap_id() {
             place.reserve_id(&self.node.cluster_id().to_string(), own).await?;
         }
         // Another cluster may have reserved the location concurrently.
-        self.check_location(place).await.map(drop)
+        self.check_backup_location(place).await.map(drop)
     }
 
     /// Describes the conflict if an older cluster has the same cluster ID, and no operator has
     /// chosen to keep this node's cluster.
-    pub fn later_bootstrap(&self) -> Option<ClusterIdConflict> {
+    pub fn unresolved_cluster_id_conflict(&self) -> Option<ClusterIdConflict> {
         let two = self.group.conflict_with_older_cluster()?;
         (self.node.config.bootstrap_name_to_keep() != Some(two.own.name)).then_some(two)
     }

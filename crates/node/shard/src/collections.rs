@@ -59,7 +59,7 @@ pub fn require(
 
 /// Refuses a caller that lacks the access for any step of a transaction. A step in an undeclared
 /// collection passes here, because evaluation rejects it with a better message.
-pub fn require_for_steps(
+pub fn require_access_for_steps(
     shard: &Shard,
     caller: &Caller,
     realm: &Realm,

@@ -162,7 +162,9 @@ impl UnwrappedKeys {
 
     /// The key with which this cluster signs receipts.
     pub fn signer(&self, stored: &Keys) -> Result<ReceiptKey, Failure> {
-        Ok(self.stored_receipt_key(stored)?.for_cluster(&self.cluster_id))
+        Ok(self
+            .stored_receipt_key(stored)?
+            .keep_or_derive_for_cluster(&self.cluster_id))
     }
 
     /// Whether the stored key for signing erasure receipts came from the cluster that this one was

@@ -145,7 +145,7 @@ impl Shard {
     /// The error for all account calls while this replica is suspected of divergence, or belongs to
     /// the later of two clusters that were bootstrapped with one ID.
     fn divergence_error(&self) -> Option<Problem> {
-        if let Some(two) = self.later_bootstrap() {
+        if let Some(two) = self.unresolved_cluster_id_conflict() {
             return Some(Problem::new(Reason::NodeNotServing, two.to_string()));
         }
         if !self.group.is_suspect() || planted!("suspect-serves") {

@@ -70,12 +70,12 @@ impl Weighter<CacheKey<ItemPlace>, Arc<CacheEntry>> for EntryWeigher {
 
 /// The encoded fields of a response that are not cached: the consistency token and the check time.
 /// All reads of a batch share them.
-pub struct CallFields {
+pub struct UncachedResponseFields {
     both: Vec<u8>,
     token_bytes: usize,
 }
 
-impl CallFields {
+impl UncachedResponseFields {
     /// Encodes the fields.
     pub fn new(token: &Bytes, check_time: &Timestamp) -> Self {
         let token_bytes = encoding::bytes::encoded_len(CONSISTENCY_TOKEN_FIELD, token);
@@ -83,7 +83,7 @@ impl CallFields {
         let mut both = Vec::with_capacity(token_bytes + time_bytes);
         encoding::bytes::encode(CONSISTENCY_TOKEN_FIELD, token, &mut both);
         encoding::message::encode(CHECK_TIME_FIELD, check_time, &mut both);
-        CallFields { both, token_bytes }
+        UncachedResponseFields { both, token_bytes }
     }
 
     /// The encoded fields. The check time is included only if the item is a session.
@@ -118,7 +118,7 @@ impl LookupCache {
         fresh: &FreshRows<'_>,
         place: &ItemPlace,
         clock: Millis,
-        call_fields: impl FnOnce() -> &'c CallFields,
+        call_fields: impl FnOnce() -> &'c UncachedResponseFields,
     ) -> Option<(Bytes, Option<Millis>)> {
         let entry = self.0.get(&CacheKey(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))

@@ -18,14 +18,14 @@ use holdfast_wire::status::{Problem, Reason};
 use crate::{Shard, realms, rules};
 
 /// A realm that exists, or was purged.
-pub enum KnownRealm {
+pub enum LiveOrPurgedRealm {
     /// The realm is in use, or its deletion can still be undone.
     Present(Arc<Versioned<Realm>>),
     /// The record that remains of a purged realm.
     Purged(PurgedRealm),
 }
 
-impl KnownRealm {
+impl LiveOrPurgedRealm {
     /// The realm with this name and number, or else the newest realm with this name. The caller
     /// needs one of these roles for it.
     pub fn find(
@@ -46,7 +46,7 @@ impl KnownRealm {
                 if !former_pipeline_may_still_read(shard, &purged, caller, roles)? {
                     rules::require(shard, caller, None, roles)?;
                 }
-                return Ok(KnownRealm::Purged(purged));
+                return Ok(LiveOrPurgedRealm::Purged(purged));
             }
         }
         let realm = present?;
@@ -54,22 +54,22 @@ impl KnownRealm {
             realms::require_in_use(&realm.value)?;
         }
         rules::require(shard, caller, Some(name), roles)?;
-        Ok(KnownRealm::Present(realm))
+        Ok(LiveOrPurgedRealm::Present(realm))
     }
 
     /// The realm's number, which is never reused.
     pub fn number(&self) -> RealmNumber {
         match self {
-            KnownRealm::Present(realm) => realm.value.number,
-            KnownRealm::Purged(purged) => purged.number,
+            LiveOrPurgedRealm::Present(realm) => realm.value.number,
+            LiveOrPurgedRealm::Purged(purged) => purged.number,
         }
     }
 
     /// Refuses a realm that is deleted or purged.
     pub fn require_in_use(&self) -> Result<(), Problem> {
         match self {
-            KnownRealm::Present(realm) => realms::require_in_use(&realm.value),
-            KnownRealm::Purged(purged) => Err(Problem::new(
+            LiveOrPurgedRealm::Present(realm) => realms::require_in_use(&realm.value),
+            LiveOrPurgedRealm::Purged(purged) => Err(Problem::new(
                 Reason::RealmNotFound,
                 format!("the realm {} was purged", purged.id),
             )),
@@ -79,7 +79,7 @@ impl KnownRealm {
 
 /// Whether the call is allowed without one of these roles, because the realm is purged and the
 /// caller had the `pipeline` role in it.
-pub fn allows_pipeline_of_purged_realm(
+pub fn is_former_pipeline_of_purged_realm(
     shard: &Shard,
     name: &RealmId,
     caller: &Caller,
@@ -87,8 +87,8 @@ pub fn allows_pipeline_of_purged_realm(
 ) -> bool {
     roles == [Role::Pipeline]
         && matches!(
-            KnownRealm::find(shard, &shard.group.view(), (name, None), (caller, roles)),
-            Ok(KnownRealm::Purged(_))
+            LiveOrPurgedRealm::find(shard, &shard.group.view(), (name, None), (caller, roles)),
+            Ok(LiveOrPurgedRealm::Purged(_))
         )
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - *Linearizable*: one ReadIndex round confirms the leader and its index for all readers waiting
 //!   at the time. Then this node applies the log up to that index. The reads of a batch pass that
-//!   barrier [together](after_barrier).
+//!   barrier [together](with_barrier_result).
 //! - *Stale within a bound*: served immediately if this node has heard from a quorum recently
 //!   enough. Otherwise it asks for a ReadIndex round, and refuses the read only if that fails.
 //! - *At least a token*: waits until this node has applied the log up to the token's index.
@@ -21,7 +21,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::stages::{self, Stage};
 use holdfast_storage::engine::View;
 use holdfast_types::{ConsistencyToken, FieldViolation, Rejection};
-use holdfast_wire::convert::reads::{AT_LEAST_FIELD, Freshness, ReadMode};
+use holdfast_wire::convert::reads::{AT_LEAST_TOKEN_FIELD, Freshness, ReadMode};
 use holdfast_wire::status::Reason;
 
 use crate::{SHARD, Shard};
@@ -49,7 +49,10 @@ tokio::task_local! {
 /// Runs `read` with `passed`, the result of a read barrier that began after the read arrived. The
 /// read's first view reuses this result. Any later view waits for a new barrier, because it needs
 /// newer rows.
-pub fn after_barrier<F: Future>(passed: Option<BarrierResult>, read: F) -> impl Future<Output = F::Output> {
+pub fn with_barrier_result<F: Future>(
+    passed: Option<BarrierResult>,
+    read: F,
+) -> impl Future<Output = F::Output> {
     BATCH_BARRIER_RESULT.scope(Cell::new(passed), read)
 }
 
@@ -179,7 +182,7 @@ async fn require_fresher_than(shard: &Shard, bound: Duration, deadline: Deadline
 async fn wait_for_token(shard: &Shard, token: &ConsistencyToken, deadline: Deadline) -> Result<(), Failure> {
     stages::enter(Stage::Token);
     if token.cluster != shard.node.cluster_id_prefix() || token.shard != SHARD {
-        let violation = FieldViolation::new(AT_LEAST_FIELD, "is a token of another cluster");
+        let violation = FieldViolation::new(AT_LEAST_TOKEN_FIELD, "is a token of another cluster");
         return Err(Rejection::Invalid(vec![violation]).into());
     }
     if planted!("replica-ignores-the-token") && shard.node.config.node.read_replica {

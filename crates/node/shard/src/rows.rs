@@ -136,7 +136,9 @@ impl FreshRows<'_> {
 
     /// The rows of this realm in a view.
     pub fn realm_rows_in(&self, view: Arc<dyn View>) -> RowView {
-        self.shard.rows(view, self.realm.clone()).with_detail(self.detail)
+        self.shard
+            .rows(view, self.realm.clone())
+            .with_account_decode_level(self.detail)
     }
 
     /// Like [`Self::realm_rows_in`], for a response with this read mask. See
@@ -144,7 +146,7 @@ impl FreshRows<'_> {
     pub fn rows_for(&self, view: Arc<dyn View>, mask: Option<&ReadMask>) -> RowView {
         self.shard
             .rows(view, self.realm.clone())
-            .with_detail(decode_level_for_mask(mask))
+            .with_account_decode_level(decode_level_for_mask(mask))
     }
 
     /// Runs `read`, fetching rows from disk as needed. `read` may run several times, and early runs
@@ -169,7 +171,10 @@ impl FreshRows<'_> {
             .collect();
         self.run_reads_with_fetch(&mut readings, |at, rows| read(rows, &items[at]))
             .await?;
-        readings.iter_mut().map(|reading| self.take_result(reading)).collect()
+        readings
+            .iter_mut()
+            .map(|reading| self.take_result(reading))
+            .collect()
     }
 
     /// Yields to other tasks during a scan whose response has `bytes` so far.

@@ -237,7 +237,7 @@ impl Export {
         let inventory = rows.get::<kind::Inventory>(id)?;
         let of_items = inventory
             .as_ref()
-            .and_then(|row| row.value.newest_event(row.stamp));
+            .and_then(|row| row.value.newest_event_stamp(row.stamp));
         for (of_items, newest) in [
             (false, rows.account_header(id)?.map(|row| row.stamp)),
             (true, of_items),

@@ -41,7 +41,11 @@ impl SecretReader {
         rules::require(shard, &self.caller, Some(&self.realm.value.id), &[Role::Mover])
     }
 
-    pub(super) fn read_secrets(&self, view: &Arc<dyn View>, id: &AccountId) -> Result<v1::AccountSecrets, EngineError> {
+    pub(super) fn read_secrets(
+        &self,
+        view: &Arc<dyn View>,
+        id: &AccountId,
+    ) -> Result<v1::AccountSecrets, EngineError> {
         let rows = RowView::new(view.clone(), self.realm.clone()).with_decryption_keys(&self.ring);
         let (credentials, activity) = read_credentials(&rows, id)?;
         let consents = rows.get::<kind::Consents>(id)?.map(|row| row.value);

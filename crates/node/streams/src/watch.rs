@@ -149,7 +149,7 @@ async fn send_changes(
                 .iter()
                 .try_for_each(|secrets| secrets.require_role(&streams.shard))?;
             outbox.send(feed.take_message(&streams.shard)).await?;
-            pace.ignore_lag_caused_by_consumer(streams.shard.group.changes_after(applied));
+            pace.ignore_lag_caused_by_consumer(streams.shard.group.change_count_after(applied));
             due = Instant::now() + HEARTBEAT_INTERVAL;
         }
         if let Some(watcher) = &watcher
@@ -188,7 +188,7 @@ async fn read_next_changes(
     {
         return Ok(None);
     }
-    let priority = match pace.priority(streams.shard.group.changes_after(feed.position.index)) {
+    let priority = match pace.priority(streams.shard.group.change_count_after(feed.position.index)) {
         // The initial snapshot of accounts is not urgent, so it has the priority of an export.
         Priority::Low if !feed.position.accounts.is_complete() => Priority::Lowest,
         priority => priority,

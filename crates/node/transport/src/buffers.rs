@@ -117,7 +117,11 @@ impl ResponseBacklog {
     /// is full. A small response may use the pool's reserve, however large the others in the stream
     /// are.
     pub fn try_charge(&self, bytes: usize, is_small: bool) -> Option<MemoryCharge> {
-        let size = if is_small { SizeClass::Small } else { SizeClass::Large };
+        let size = if is_small {
+            SizeClass::Small
+        } else {
+            SizeClass::Large
+        };
         let mut charge = MemoryCharge::new(&self.0);
         if charge.grow_to(bytes, size) {
             return Some(charge);

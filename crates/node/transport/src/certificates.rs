@@ -44,7 +44,11 @@ impl Certificates {
     ///
     /// # Errors
     /// If it is the key of another certificate, or not a usable key.
-    pub(super) fn parse_matching_key(&self, key_what: &str, key: &str) -> Result<PrivateKeyDer<'static>, String> {
+    pub(super) fn parse_matching_key(
+        &self,
+        key_what: &str,
+        key: &str,
+    ) -> Result<PrivateKeyDer<'static>, String> {
         let Ok(der) = PrivateKeyDer::from_pem_slice(key.as_bytes()) else {
             return Err(if key.contains("ENCRYPTED") {
                 format!(
@@ -113,7 +117,8 @@ impl Certificates {
             Some(Expiry {
                 setting,
                 at_s: end.timestamp(),
-                warning_s: (life_s / i64::from(EXPIRY_WARNING_VALIDITY_DIVISOR)).clamp(0, EXPIRY_WARNING_SECONDS_MAX),
+                warning_s: (life_s / i64::from(EXPIRY_WARNING_VALIDITY_DIVISOR))
+                    .clamp(0, EXPIRY_WARNING_SECONDS_MAX),
                 what: format!("{}: the certificate of {}", self.what, certificate.subject()),
                 date: end.to_string(),
             })
@@ -133,7 +138,8 @@ impl Certificates {
         }
         parse_chain(self).any(|one| {
             let key = one.public_key();
-            parse_chain(others).any(|other| other.public_key() == key || other.verify_signature(Some(key)).is_ok())
+            parse_chain(others)
+                .any(|other| other.public_key() == key || other.verify_signature(Some(key)).is_ok())
         })
     }
 
@@ -424,7 +430,9 @@ mod tests {
 
         let upside_down = format!("{}{}", between.pem(), node.pem());
         let own = Certificates::read("tls.cert".into(), &upside_down).unwrap();
-        let wrong = own.parse_matching_key("tls.key", &key.serialize_pem()).unwrap_err();
+        let wrong = own
+            .parse_matching_key("tls.key", &key.serialize_pem())
+            .unwrap_err();
         assert!(wrong.contains("must come first"), "{wrong}");
     }
 

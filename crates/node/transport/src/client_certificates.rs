@@ -50,8 +50,11 @@ impl ExpiringCerts {
     pub(super) fn record_use(&self, name: &str, certificate: &PeerCertificate, now: Millis) {
         let valid_until = certificate.valid_until;
         let life_ms = valid_until.0.saturating_sub(certificate.valid_from.0);
-        let is_soon =
-            valid_until < now.plus(self.warning_ms.min(life_ms / u64::from(EXPIRY_WARNING_VALIDITY_DIVISOR)));
+        let is_soon = valid_until
+            < now.plus(
+                self.warning_ms
+                    .min(life_ms / u64::from(EXPIRY_WARNING_VALIDITY_DIVISOR)),
+            );
         // A forwarded call's certificate has no validity dates. The forwarding node tracks its
         // expiry.
         let is_forwarded = valid_until == Millis(u64::MAX);

@@ -91,7 +91,8 @@ fn fallback_name(certificate: &CertificateDer<'_>, local: Option<String>) -> Res
         GeneralName::IPAddress(bytes) => parse_ip(bytes).map(|ip| ip.to_string()),
         _ => None,
     });
-    let (shared, own): (Vec<String>, Vec<String>) = addresses.partition(|address| is_loopback_or_wildcard(address));
+    let (shared, own): (Vec<String>, Vec<String>) =
+        addresses.partition(|address| is_loopback_or_wildcard(address));
     if let Some(name) = emails.min().or(own.into_iter().min()) {
         return Ok(name);
     }

@@ -145,7 +145,10 @@ where
     };
     // The request is charged to the pool until its body is dropped.
     drop(body);
-    let _waiting = head.extensions.get::<ClientInfo>().map(|info| info.calls.begin_call());
+    let _waiting = head
+        .extensions
+        .get::<ClientInfo>()
+        .map(|info| info.calls.begin_call());
     call.rewrite_headers_to_grpc(&mut head, began.elapsed());
     let Ok(response) = services
         .call(Request::from_parts(head, Body::new(Full::new(message))))

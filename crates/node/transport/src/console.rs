@@ -52,7 +52,10 @@ pub(super) fn router<P: Probe>(probe: P) -> Router {
     PAGE_FILES
         .into_iter()
         .fold(Router::new(), |router, (path, media_type, content)| {
-            router.route(path, get(move || async move { asset_response(media_type, content) }))
+            router.route(
+                path,
+                get(move || async move { asset_response(media_type, content) }),
+            )
         })
         .route("/overview.json", data(false))
         .route("/history.json", data(true))

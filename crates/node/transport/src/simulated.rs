@@ -161,7 +161,7 @@ impl Tls {
     }
 
     /// Always `false`: the node has no certificate.
-    pub fn own_is_revoked(&self) -> bool {
+    pub fn is_own_certificate_revoked(&self) -> bool {
         false
     }
 
@@ -169,7 +169,7 @@ impl Tls {
     pub fn record_client_certificate_use(&self, _name: &str, _certificate: &PeerCertificate, _now: Millis) {}
 
     /// Always empty: client certificates are not tracked.
-    pub fn expiring_clients(&self, _now: Millis) -> Vec<String> {
+    pub fn expiring_client_warnings(&self, _now: Millis) -> Vec<String> {
         Vec::new()
     }
 

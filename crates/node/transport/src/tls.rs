@@ -145,7 +145,9 @@ impl LoadedCertificates {
             ));
         }
         let for_port = |audience, protocols: &[&str]| {
-            let clients = client_authority.as_ref().filter(|_| audience != PortAudience::Peers);
+            let clients = client_authority
+                .as_ref()
+                .filter(|_| audience != PortAudience::Peers);
             let trusted: Vec<_> = authority.iter().chain(clients).collect();
             let verifier = client_verifier(&own, &trusted, audience, section)?;
             let mut config = server_config(&own, &key, verifier.clone())?;
@@ -371,7 +373,7 @@ impl Tls {
     }
 
     /// Whether this node's own certificate is revoked.
-    pub fn own_is_revoked(&self) -> bool {
+    pub fn is_own_certificate_revoked(&self) -> bool {
         self.serial_number()
             .is_some_and(|serial| self.is_revoked(&serial))
     }
@@ -382,7 +384,7 @@ impl Tls {
     }
 
     /// A warning for each client certificate in use that expires soon, earliest expiry first.
-    pub fn expiring_clients(&self, now: Millis) -> Vec<String> {
+    pub fn expiring_client_warnings(&self, now: Millis) -> Vec<String> {
         self.0.expiring.warnings(now, |serial| self.is_revoked(serial))
     }
 

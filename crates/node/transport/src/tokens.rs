@@ -90,10 +90,17 @@ impl Tokens {
             }
         };
         if text.len() > TOKEN_BYTES_MAX {
-            return Err(invalid_token_error("size", format!("has more than {TOKEN_BYTES_MAX} bytes")));
+            return Err(invalid_token_error(
+                "size",
+                format!("has more than {TOKEN_BYTES_MAX} bytes"),
+            ));
         }
         let hash = blake3::hash(text);
-        if let Some(known) = self.known.get(&hash).filter(|known| known.is_key_still_published()) {
+        if let Some(known) = self
+            .known
+            .get(&hash)
+            .filter(|known| known.is_key_still_published())
+        {
             return Ok(Some(known));
         }
         let token = Arc::new(self.verify(text, wrong, now)?);
@@ -128,7 +135,10 @@ impl Tokens {
     fn issuer_of(&self, claims: &Claims) -> Result<&Issuer, Problem> {
         let named = || self.issuers.iter().filter(|one| claims.is_from(&one.section));
         let Some(first) = named().next() else {
-            return Err(invalid_token_error("issuer", "is from an issuer that is not in tls.issuers"));
+            return Err(invalid_token_error(
+                "issuer",
+                "is from an issuer that is not in tls.issuers",
+            ));
         };
         let found = named().find(|one| claims.claim_contains("aud", &one.section.audience));
         found.ok_or_else(|| {

@@ -73,7 +73,11 @@ pub(crate) fn evaluate_on_rows(
 impl NoPlanReason {
     /// The metric label and the answer for a request without a plan. Fails if the request could not
     /// be evaluated.
-    pub(crate) fn into_label_and_answer(self, shard: &Shard, request: &Request) -> Result<(&'static str, Answer), Failure> {
+    pub(crate) fn into_label_and_answer(
+        self,
+        shard: &Shard,
+        request: &Request,
+    ) -> Result<(&'static str, Answer), Failure> {
         match self {
             NoPlanReason::Replayed(answer) => Ok(("replayed", *answer)),
             NoPlanReason::Rejected(rejection) => {
@@ -103,7 +107,7 @@ pub(crate) fn require_rights(
     // Check access again, because the realm's collection rules may have changed since the call was
     // admitted.
     if let Some(transaction) = request.operation.transaction() {
-        collections::require_for_steps(shard, caller, realm, transaction)?;
+        collections::require_access_for_steps(shard, caller, realm, transaction)?;
     }
     rights.iter().try_for_each(|right| match right {
         RequiredRight::LetIn => rules::require(shard, caller, Some(&realm.id), &[Role::Login]),

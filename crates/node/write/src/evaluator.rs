@@ -244,13 +244,16 @@ impl Evaluator {
             .rows(view, realm)
             .for_write_evaluation(&self.state, self.doubt.unconfirmed_ms);
         match request.operation.transaction().is_some_and(|one| one.by_key) {
-            true => rows.with_placeholder_id(&request.account),
+            true => rows.with_placeholder_account_id(&request.account),
             false => rows,
         }
     }
 
     /// Fetches the uncached rows from disk. Returns whether there were any.
-    pub(super) async fn fetch_uncached_rows(&self, readings: &mut [Reading<EvaluationResult>]) -> Result<bool, Failure> {
+    pub(super) async fn fetch_uncached_rows(
+        &self,
+        readings: &mut [Reading<EvaluationResult>],
+    ) -> Result<bool, Failure> {
         let has_guesses = readings.iter().any(Reading::has_unfetched_rows);
         let fetched = reading::fetch(&*self.applied, readings).await;
         fetched.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;

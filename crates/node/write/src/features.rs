@@ -1,8 +1,8 @@
 //! Determines the newest [`Feature`] that an operation or a realm's rules need.
 
 use holdfast_accounts::{
-    ConsumedLoginProof, IdentifierChange, IdentifierOperation, ImportEdit, ImportMode, ItemCondition,
-    ItemStep, Lifecycle, NewAccount, NewRestriction, Operation, Transaction,
+    ConsumedLoginProof, ExistingAccountEdit, IdentifierChange, IdentifierOperation, ImportMode,
+    ItemCondition, ItemStep, Lifecycle, NewAccount, NewRestriction, Operation, Transaction,
 };
 use holdfast_types::{
     AccountId, CodePurpose, CredentialValue, Feature, PasskeyDetails, RealmConfig, SessionRules,
@@ -31,7 +31,7 @@ pub fn required_by_operation(operation: &Operation) -> Feature {
             account, mode, edit, ..
         } => required_by_new_account(account).max(newest([
             (*mode == ImportMode::Patch, Feature::PatchingImports),
-            (*edit != ImportEdit::default(), Feature::Undo),
+            (*edit != ExistingAccountEdit::default(), Feature::Undo),
         ])),
         Operation::Restore { account, past, .. } => {
             let has_life = !past.legal_holds.is_empty()
@@ -147,7 +147,7 @@ fn required_by_transaction(transaction: &Transaction) -> Feature {
 /// The feature that all members must support before these rules are proposed. Earlier releases
 /// would drop the fields that they do not know.
 #[rustfmt::skip]
-pub fn required_by_rules(config: &RealmConfig) -> Feature {
+pub fn required_by_realm_config(config: &RealmConfig) -> Feature {
     let (unset, collections) = (RealmConfig::default(), || config.collections.values());
     newest([
         (config.displace_unverified != unset.displace_unverified, Feature::IdentifierLife),

@@ -112,7 +112,10 @@ pub(crate) struct RawMutation {
 
 impl RawMutation {
     /// The index of the first guard that does not hold. Fails if a row cannot be read.
-    pub(crate) fn first_failed_guard(mutation: &Mutation, view: Arc<dyn View>) -> Result<Option<u32>, String> {
+    pub(crate) fn first_failed_guard(
+        mutation: &Mutation,
+        view: Arc<dyn View>,
+    ) -> Result<Option<u32>, String> {
         // No early return: reading all guards lets their uncached rows be fetched together.
         let mut failed = None;
         for (at, guard) in (0..).zip(&mutation.guards) {

@@ -171,7 +171,11 @@ async fn submit_job(
             writer.node.budget.record_write(began.elapsed());
         }
     };
-    let early = tokio::time::timeout(deadline.remaining(), preparation::evaluate_speculatively(writer, requests)).await;
+    let early = tokio::time::timeout(
+        deadline.remaining(),
+        preparation::evaluate_speculatively(writer, requests),
+    )
+    .await;
     let (requests, early) = early
         .inspect_err(|_| count())
         .map_err(|_| Problem::deadline(OutcomeView::NotApplied))??;

@@ -81,7 +81,10 @@ pub(super) async fn evaluate_speculatively(
                 compute(&mut state);
             }
             (evaluator, requests, early) = state;
-            if !evaluator.fetch_uncached_rows(&mut early.readings[from..to]).await? {
+            if !evaluator
+                .fetch_uncached_rows(&mut early.readings[from..to])
+                .await?
+            {
                 break;
             }
         }

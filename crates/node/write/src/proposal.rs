@@ -25,7 +25,7 @@ pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 /// The term in which this node may evaluate and propose. Fails if it does not lead, or its clock is
 /// not trusted.
 pub fn leader_term(shard: &Shard) -> Result<u64, Failure> {
-    let term = leader_term_in_outage(shard)?;
+    let term = leader_term_even_after_outage(shard)?;
     if shard.time().is_after_outage() {
         let why = "the leader is about to move the cluster's time past an outage";
         return Err(Failure::new(Reason::ClockSkew, why));
@@ -35,7 +35,7 @@ pub fn leader_term(shard: &Shard) -> Result<u64, Failure> {
 
 /// Like [`leader_term`], but also succeeds right after an outage, while the cluster's time is
 /// unknown. Used to propose the entries that correct the log clock.
-pub fn leader_term_in_outage(shard: &Shard) -> Result<u64, Failure> {
+pub fn leader_term_even_after_outage(shard: &Shard) -> Result<u64, Failure> {
     let leadership = shard.leadership();
     if !leadership.is_me || !leadership.ready {
         return Err(shard.not_leader());

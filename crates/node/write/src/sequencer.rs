@@ -274,7 +274,13 @@ async fn propose_to_raft(writer: &Arc<Writer>, chain: &mut InFlightEntries, entr
         written,
         prepared.iter().filter(|one| one.is_interactive()).count(),
     );
-    tokio::spawn(answer_entry_requests(writer.clone(), prepared, tally, outcome, settle));
+    tokio::spawn(answer_entry_requests(
+        writer.clone(),
+        prepared,
+        tally,
+        outcome,
+        settle,
+    ));
 }
 
 /// Answers the requests of an entry once its proposal has succeeded, failed or timed out. This is a

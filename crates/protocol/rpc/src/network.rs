@@ -22,7 +22,7 @@ use crate::pipe::Call;
 /// A connection as the server receives it, with the calls that the client opens on it.
 pub(crate) type AcceptedConnection = (ConnectionEndGuard, mpsc::UnboundedReceiver<Call>);
 
-/// A sent message, as reported to the network's [listener](set_listener). The message may never
+/// A sent message, as reported to the network's [listener](set_message_listener). The message may never
 /// arrive.
 #[derive(Debug, Clone)]
 pub struct SentMessage {
@@ -129,7 +129,7 @@ fn with_network<T>(act: impl FnOnce(&mut Network) -> T) -> T {
 }
 
 /// Changes the properties of all links.
-pub fn change_conditions(change: impl FnOnce(&mut LinkConditions)) {
+pub fn change_link_conditions(change: impl FnOnce(&mut LinkConditions)) {
     with_network(|network| change(&mut network.conditions));
 }
 
@@ -158,7 +158,7 @@ pub fn set_region(place: Place, region: usize, latency: Duration) {
 }
 
 /// Calls `listener` for each message from now on. The listener must not send messages itself.
-pub fn set_listener(listener: impl FnMut(SentMessage) + 'static) {
+pub fn set_message_listener(listener: impl FnMut(SentMessage) + 'static) {
     MESSAGE_LISTENER.set(Some(Box::new(listener)));
 }
 

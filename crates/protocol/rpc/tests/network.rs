@@ -169,7 +169,7 @@ fn a_cut_link_is_silent_or_refuses() {
         let (answer, took) = scene.add(1).await;
         assert_eq!(answer.unwrap_err().code(), Code::Unavailable);
         assert_eq!(took.as_secs(), CONNECT_TIMEOUT.as_secs());
-        network::change_conditions(|conditions| conditions.silent = 0.0);
+        network::change_link_conditions(|conditions| conditions.silent = 0.0);
         let (answer, took) = scene.add(1).await;
         assert_eq!(answer.unwrap_err().code(), Code::Unavailable);
         assert!(took < CONNECT_TIMEOUT / 10, "{took:?}");
@@ -241,13 +241,13 @@ fn a_client_that_was_told_of_the_end_of_a_connection_opens_another() {
         scene.add(1).await.0.unwrap();
         // The server's close is sent now, and takes an hour to arrive.
         let hour = Duration::from_secs(3600);
-        network::change_conditions(|conditions| {
+        network::change_link_conditions(|conditions| {
             (conditions.latency_min, conditions.latency_max) = (hour, hour)
         });
         Handle::current().restart(scene.server.id());
         sleep(Duration::from_millis(1)).await;
         let swift = Duration::from_millis(1);
-        network::change_conditions(|conditions| {
+        network::change_link_conditions(|conditions| {
             (conditions.latency_min, conditions.latency_max) = (swift, swift)
         });
         assert_eq!(scene.add(1).await.0.unwrap_err().code(), Code::Unavailable);
@@ -287,7 +287,7 @@ fn a_slow_reader_holds_the_writer_up() {
 #[test]
 fn requests_of_clients_may_arrive_twice() {
     simulate(async |scene: Fixture| {
-        network::change_conditions(|conditions| conditions.duplicates = 1.0);
+        network::change_link_conditions(|conditions| conditions.duplicates = 1.0);
         assert_eq!(scene.add(1).await.0.unwrap(), 2);
         sleep(Duration::from_secs(5)).await;
         assert_eq!(scene.completed_calls(), 2);

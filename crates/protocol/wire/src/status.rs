@@ -154,10 +154,11 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
             ),
             Refusal::AccountNotFound => Problem::new(Reason::AccountNotFound, "the account does not exist"),
             Refusal::AccountPurged => Problem::new(Reason::AccountPurged, "this account was purged"),
-            Refusal::StateForbids { state } => {
-                Problem::new(Reason::StateForbids, forbidden_by_state_message(operation, *state))
-                    .fact("state", state.name())
-            }
+            Refusal::StateForbids { state } => Problem::new(
+                Reason::StateForbids,
+                forbidden_by_state_message(operation, *state),
+            )
+            .fact("state", state.name()),
             Refusal::EtagAhead { current } => Problem::rejected(&Rejection::EtagMismatch {
                 current: current.to_string(),
             }),

@@ -3,7 +3,7 @@
 use holdfast_accounts::limits::IDENTIFIER_BYTES_MAX;
 use holdfast_accounts::{LoginName, Operation};
 use holdfast_types::{AccountId, CredentialKind, Millis};
-use holdfast_wire::convert::credentials::{self, LoginAccount};
+use holdfast_wire::convert::credentials::{self, LoginAccountSelector};
 use holdfast_wire::convert::import;
 use holdfast_wire::v1::credential::Value;
 use holdfast_wire::{internal, v1};
@@ -143,7 +143,7 @@ fn a_login_record_is_asked_for_by_what_a_person_typed() {
         issuer: String::new(),
         value: "ann@example.com".into(),
     };
-    assert_eq!(read.account, LoginAccount::Typed(typed));
+    assert_eq!(read.account, LoginAccountSelector::Typed(typed));
     assert_eq!(
         read.kinds.into_iter().collect::<Vec<_>>(),
         [CredentialKind::Passkey]
@@ -168,7 +168,10 @@ fn a_login_record_is_asked_for_by_either_an_identifier_or_a_name() {
     };
     let read = credentials::get_login_record(named.clone()).unwrap();
     assert_eq!(read.realm.as_str(), "default");
-    assert_eq!(read.account, LoginAccount::Known(AccountId::new("ann").unwrap()));
+    assert_eq!(
+        read.account,
+        LoginAccountSelector::Known(AccountId::new("ann").unwrap())
+    );
     let with_parent = v1::GetLoginRecordRequest {
         parent: "realms/default".into(),
         ..named.clone()

@@ -257,10 +257,10 @@ fn a_restore_needs_the_ids_and_leaves_existing_accounts_alone() {
         wrong_fields(import::item(&create, Millis(5), item)),
         ["account_id"]
     );
-    assert!(import::require_unchanged_restore(None, Some(true)).is_ok());
-    assert!(import::require_unchanged_restore(Some(true), Some(true)).is_ok());
+    assert!(import::require_unchanged_restore_flag(None, Some(true)).is_ok());
+    assert!(import::require_unchanged_restore_flag(Some(true), Some(true)).is_ok());
     assert_eq!(
-        wrong_fields(import::require_unchanged_restore(Some(false), Some(true))),
+        wrong_fields(import::require_unchanged_restore_flag(Some(false), Some(true))),
         ["options.restore"]
     );
 }

@@ -7,7 +7,7 @@ use holdfast_types::{
     AccountState, Caller, ConsistencyToken, Millis, Placement, Realm, RealmConfig, RealmId, RealmNumber,
     RequestId, ShardEpoch, ShardId, Slot,
 };
-use holdfast_wire::convert::mutations::AccountChoice;
+use holdfast_wire::convert::mutations::TargetAccount;
 use holdfast_wire::convert::page::{self, Position};
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
 use holdfast_wire::convert::{changes, import, members, mutations, reads, realms};
@@ -600,7 +600,7 @@ fn derived_ids_stay_the_same_whenever_an_item_is_sent() {
     .unwrap();
     assert_eq!(
         created.account,
-        AccountChoice::Derived(RequestId::parse(REQUEST_ID).unwrap())
+        TargetAccount::Derived(RequestId::parse(REQUEST_ID).unwrap())
     );
     assert_eq!(
         created.resolve_account_id(&realm, &caller),

@@ -241,7 +241,13 @@ impl RewriteState {
         // compaction.
         let _before_padding = core.db.snapshot();
         force_flush(core)?;
-        tables::compact(core, Family::RaftMeta, &DUMMY_TOMBSTONE_KEY, &DUMMY_TOMBSTONE_KEY, true);
+        tables::compact(
+            core,
+            Family::RaftMeta,
+            &DUMMY_TOMBSTONE_KEY,
+            &DUMMY_TOMBSTONE_KEY,
+            true,
+        );
         self.first_settled = files::next_file_number(core)?;
         for family in Family::ALL {
             self.total_bytes += tables::table_bytes_from_key(&tables::list_tables(core, family)?, &[]);
@@ -340,7 +346,13 @@ impl RewriteState {
         force_flush(core)?;
         // Compact away the tombstones of `DUMMY_TOMBSTONE_KEY`. Otherwise the new manifest would
         // begin by listing every table that the dummy writes created.
-        tables::compact(core, Family::RaftMeta, &DUMMY_TOMBSTONE_KEY, &DUMMY_TOMBSTONE_KEY, false);
+        tables::compact(
+            core,
+            Family::RaftMeta,
+            &DUMMY_TOMBSTONE_KEY,
+            &DUMMY_TOMBSTONE_KEY,
+            false,
+        );
         self.rounds += 1;
         Ok(match self.rounds {
             ..DUMMY_WRITES_WITHOUT_PAUSE_MAX => self.progress(),

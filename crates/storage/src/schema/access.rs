@@ -9,7 +9,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{AccessRules, Family, Millis, RealmId, RealmRoles, Role, RowKind, SerialNumber};
 
-use super::{Damaged, SHARD, encode_message, decode_message, row};
+use super::{Damaged, SHARD, decode_message, encode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

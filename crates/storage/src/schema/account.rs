@@ -17,7 +17,9 @@ use prost::encoding::{self, DecodeContext};
 use prost::{DecodeError, Message};
 
 use super::slotted::{self, ScannedRow};
-use super::{Damaged, PLACEMENT, encode_message, decode_identifier_kind, lifecycle, merge, decode_message, row};
+use super::{
+    Damaged, PLACEMENT, decode_identifier_kind, decode_message, encode_message, lifecycle, merge, row,
+};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -209,7 +211,11 @@ fn decode_body(
 }
 
 /// Decodes the stored row of the account with this id.
-pub(super) fn decode_stored_row(id: AccountId, key: &[u8], value: &Bytes) -> Result<Versioned<Account>, Damaged> {
+pub(super) fn decode_stored_row(
+    id: AccountId,
+    key: &[u8],
+    value: &Bytes,
+) -> Result<Versioned<Account>, Damaged> {
     read_body(id, read_header(key, value)?, AccountDecodeLevel::Whole)
 }
 

@@ -6,7 +6,7 @@ use holdfast_types::{
     AutomaticChangeMarker, CredentialId, Family, LoginActivity, LoginAttempt, Millis, PasswordUse, RowKind,
 };
 
-use super::{Damaged, encode_message, decode_message, to_array};
+use super::{Damaged, decode_message, encode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Activity;

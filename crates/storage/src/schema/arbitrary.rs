@@ -333,15 +333,14 @@ pub(super) fn verification_codes() -> impl Strategy<Value = Vec<VerificationCode
         CodePurpose::NewIdentifier,
         CodePurpose::Return,
     ]);
-    let pending =
-        (identifier_kind(), text(), text(), any::<Option<[u8; 32]>>()).prop_map(|(kind, issuer, value, replaces)| {
-            PendingIdentifier {
-                kind,
-                issuer,
-                value,
-                replaces,
-            }
-        });
+    let pending = (identifier_kind(), text(), text(), any::<Option<[u8; 32]>>()).prop_map(
+        |(kind, issuer, value, replaces)| PendingIdentifier {
+            kind,
+            issuer,
+            value,
+            replaces,
+        },
+    );
     let code = (
         hashes,
         text(),

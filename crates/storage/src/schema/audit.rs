@@ -15,7 +15,7 @@ use holdfast_types::{
     AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Family, Millis, RowKind,
 };
 
-use super::{Damaged, SHARD, encode_message, decode_message, row};
+use super::{Damaged, SHARD, decode_message, encode_message, row};
 use crate::engine::{Direction, EngineError, Row, View};
 use crate::proto;
 

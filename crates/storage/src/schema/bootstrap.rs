@@ -13,7 +13,7 @@ use holdfast_types::{
     ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Stamp, Usage,
 };
 
-use super::{Damaged, SHARD, encode_message, decode_message, realm, row, usage};
+use super::{Damaged, SHARD, decode_message, encode_message, realm, row, usage};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

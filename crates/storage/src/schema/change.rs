@@ -18,7 +18,7 @@ use holdfast_types::{
 use uuid::Uuid;
 
 use super::cursor::Cursor;
-use super::{Damaged, encode_message, decode_identifier_kind, decode_message, row, to_array};
+use super::{Damaged, decode_identifier_kind, decode_message, encode_message, row, to_array};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 

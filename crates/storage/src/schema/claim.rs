@@ -17,7 +17,7 @@ use holdfast_types::{
 };
 use sha2::Sha256;
 
-use super::{Damaged, PLACEMENT, encode_message, decode_message};
+use super::{Damaged, PLACEMENT, decode_message, encode_message};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Claim;

@@ -27,14 +27,16 @@ pub fn corrections(view: &dyn View) -> Result<Corrections, EngineError> {
 
 /// The corrections of the log clock (the replicated time) as they are after the command `body`.
 /// `None` if the command does not set the clock.
-pub fn corrections_after(body: &Body) -> Result<Option<Corrections>, EngineError> {
+pub fn corrections_after_command(body: &Body) -> Result<Option<Corrections>, EngineError> {
     let Body::SetClock { record, .. } = body else {
         return Ok(None);
     };
     let Some(Write::Put { body, .. }) = record.writes.first() else {
         return Ok(None);
     };
-    Ok(Some(decode_message::<Clock>(KIND.family(), body.clone())?.corrections()))
+    Ok(Some(
+        decode_message::<Clock>(KIND.family(), body.clone())?.corrections(),
+    ))
 }
 
 impl Clock {
@@ -153,7 +155,7 @@ mod tests {
         };
         let body = record.set_clock(correction, Millis(0));
         assert_eq!(
-            corrections_after(&body).unwrap(),
+            corrections_after_command(&body).unwrap(),
             Some(Corrections(vec![correction]))
         );
         let Body::SetClock { record, .. } = body else {

@@ -8,7 +8,7 @@ use holdfast_types::{
     AccountId, Consents, Decision, Family, Millis, Origin, Purpose, PurposeKey, Realm, RowKind, Secret,
 };
 
-use super::{Damaged, encode_message, credential, decode_account_ids, decode_message, to_array};
+use super::{Damaged, credential, decode_account_ids, decode_message, encode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Consents;

@@ -7,7 +7,7 @@ use holdfast_types::{
     PasswordSetRevision, Realm, RecoveryCode, RowKind, Secret, Totp, TotpAlgorithm,
 };
 
-use super::{Damaged, account, encode_message, decode_message, to_array};
+use super::{Damaged, account, decode_message, encode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Credentials;

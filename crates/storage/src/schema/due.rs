@@ -13,7 +13,7 @@ use holdfast_machine::Write;
 use holdfast_types::{AccountId, Bucket, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, account, encode_message, decode_message, row, session};
+use super::{Damaged, account, decode_message, encode_message, row, session};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

@@ -6,12 +6,12 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_accounts::{ExpiryKey, ItemExpiryBatch};
-use holdfast_markers::sizes::STEP_ITEMS_MAX;
+use holdfast_markers::sizes::ITEMS_PER_BACKGROUND_STEP_MAX;
 use holdfast_types::{AccountId, Family, ItemPlace, Realm, RowKind, Stamp};
 
 use super::cursor::Cursor;
 use super::item::{self, STEP_BYTES_MAX};
-use super::{Damaged, encode_message, credential, decode_message, row};
+use super::{Damaged, credential, decode_message, encode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 
@@ -97,7 +97,7 @@ pub fn steps(
         if entry.end > now {
             break;
         }
-        if step.entries.len() >= STEP_ITEMS_MAX || bytes >= STEP_BYTES_MAX {
+        if step.entries.len() >= ITEMS_PER_BACKGROUND_STEP_MAX || bytes >= STEP_BYTES_MAX {
             if steps.len() + 1 >= count {
                 step.has_more = true;
                 break;

@@ -13,7 +13,7 @@ use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Caller, Family, Millis, Realm, RequestId, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, encode_message, decode_message, request, row};
+use super::{Damaged, SHARD, decode_message, encode_message, request, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

@@ -111,7 +111,10 @@ fn value_range(wanted: &SearchPredicate) -> (Vec<u8>, Vec<u8>) {
             }
             (first, end)
         }
-        SearchPredicate::Text(whole) => (text(whole, &[COMPLETE_TEXT_TERMINATOR]), text(whole, &[TRUNCATED_TEXT_TERMINATOR])),
+        SearchPredicate::Text(whole) => (
+            text(whole, &[COMPLETE_TEXT_TERMINATOR]),
+            text(whole, &[TRUNCATED_TEXT_TERMINATOR]),
+        ),
         SearchPredicate::Times { from, until } => (
             until.map_or_else(|| vec![TYPE_TIME], time),
             from.map_or_else(|| vec![VALUE_UPPER_BOUND], time),

@@ -14,7 +14,7 @@ use holdfast_machine::{ExpectedRowState, Guard, Write};
 use holdfast_markers::planted;
 use holdfast_types::{Account, AccountId, AccountState, Family, Realm, RealmNumber, RowKind, SearchIndexes};
 
-use super::{Damaged, SHARD, encode_message, index, decode_message, row};
+use super::{Damaged, SHARD, decode_message, encode_message, index, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

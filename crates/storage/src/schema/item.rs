@@ -18,7 +18,7 @@ pub use self::scan::{
     CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, find_session, inventory,
     next_item_move_step, scan, scan_collections_in_use,
 };
-use super::{Damaged, account, encode_message, credential, decode_message, session, to_array};
+use super::{Damaged, account, credential, decode_message, encode_message, session, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Item;

@@ -19,7 +19,9 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, Record, SHARD, encode_message, decode_account_ids, decode_message, realm_key, row, to_array};
+use super::{
+    Damaged, Record, SHARD, decode_account_ids, decode_message, encode_message, realm_key, row, to_array,
+};
 use crate::engine::{EngineError, View};
 use crate::proto::{self, ErasureKind, ErasureNumber};
 pub use crate::proto::{LogMark, Order, Stages};

@@ -10,7 +10,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Family, Location, NodeId, RowKind};
 
-use super::{Damaged, SHARD, encode_message, decode_message, row};
+use super::{Damaged, SHARD, decode_message, encode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_accounts::{MovedByMerge, Remains};
 use holdfast_types::{AccountId, CredentialId, Family, Merge, MergeObstacle, Millis, Realm, RowKind};
 
-use super::{Damaged, account, activity, encode_message, credential, lifecycle, decode_message, to_array};
+use super::{Damaged, account, activity, credential, decode_message, encode_message, lifecycle, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Remains;

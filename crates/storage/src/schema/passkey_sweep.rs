@@ -16,7 +16,7 @@ use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Credential, Family, RowKind};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, account, encode_message, claim, credential, decode_message, realm, row};
+use super::{Damaged, SHARD, account, claim, credential, decode_message, encode_message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 

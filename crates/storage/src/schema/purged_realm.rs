@@ -14,7 +14,7 @@ use holdfast_machine::Write;
 use holdfast_types::{Account, AccountId, Family, RealmId, RealmNumber, RowKind, Stamp};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, encode_message, ledger, decode_message, realm_key, row};
+use super::{Damaged, SHARD, decode_message, encode_message, ledger, realm_key, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 pub use crate::proto::FormerAccount;
@@ -121,7 +121,8 @@ impl PurgedRealm {
     pub fn account(&self, view: &dyn View, id: &AccountId) -> Result<Option<FormerAccount>, EngineError> {
         for id in std::iter::once(id.clone()).chain(id.other_spellings()) {
             let key = self.account_key(id.as_str());
-            if let Some(found) = row::get(view, ACCOUNT_KIND, &key, |record| decode_message(FAMILY, record))? {
+            if let Some(found) = row::get(view, ACCOUNT_KIND, &key, |record| decode_message(FAMILY, record))?
+            {
                 return Ok(Some(found.value));
             }
         }
@@ -145,7 +146,10 @@ impl PurgedRealm {
             let id = id.map_err(|error| Damaged::new(FAMILY, error.reason))?;
             Ok((
                 id,
-                row::open(ACCOUNT_KIND, &key, &value, |record| decode_message(FAMILY, record))?.value,
+                row::open(ACCOUNT_KIND, &key, &value, |record| {
+                    decode_message(FAMILY, record)
+                })?
+                .value,
             ))
         });
         read.collect()

@@ -19,8 +19,8 @@ use holdfast_types::{
 
 use super::cursor::Cursor;
 use super::{
-    Damaged, SHARD, account, encode_message, collection, consent, decode_identifier_kind, inhabited, decode_message,
-    retaining, row, sweep, to_array, usage,
+    Damaged, SHARD, account, collection, consent, decode_identifier_kind, decode_message, encode_message,
+    inhabited, retaining, row, sweep, to_array, usage,
 };
 use crate::engine::{EngineError, View};
 use crate::proto;
@@ -92,7 +92,7 @@ pub fn change(before: &Versioned<Realm>, after: &Realm) -> Mutation {
 }
 
 /// The realm with its deletion set or cleared, and the mutation that stores it.
-pub fn with_deletion(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (Realm, Mutation) {
+pub fn change_deletion_state(before: &Versioned<Realm>, deletion: Option<Deletion>) -> (Realm, Mutation) {
     let mut after = Realm {
         deletion,
         revision: before.value.revision + 1,
@@ -189,7 +189,8 @@ pub fn encode(realm: &Realm) -> Bytes {
             change_retention_ms: Some(config.change_retention_ms),
             change_log_bytes_max: Some(config.change_log_bytes_max),
             displace_unverified: config.displace_unverified,
-            search: (config.search != SearchIndexes::default()).then(|| search_indexes_to_proto(&config.search)),
+            search: (config.search != SearchIndexes::default())
+                .then(|| search_indexes_to_proto(&config.search)),
             login_failures_max: config.login_failures_max,
             login_lockout_ms: Some(config.login_lockout_ms).filter(|ms| *ms != unset.login_lockout_ms),
             quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)

@@ -58,7 +58,7 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
         purged: true,
         ..deletion
     };
-    let (_, mut begin) = realm::with_deletion(realm, Some(deletion));
+    let (_, mut begin) = realm::change_deletion_state(realm, Some(deletion));
     let (name, mut pipelines) = (&realm.value.id, BTreeSet::new());
     // Remove the realm's access rules, so that they do not apply to a later realm with this name.
     if let Some(rules) = access::read_if_changed(view, None)?

@@ -18,7 +18,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{RowView, SHARD, encode_message, due, ledger, decode_message, realm, row};
+use super::{RowView, SHARD, decode_message, due, encode_message, ledger, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -87,7 +87,14 @@ pub fn redact_new_records(
     let mut decoded = decode_message::<proto::AuditRecords>(RowKind::Audit.family(), records.clone())?;
     let changes = begun > 0
         && Redactor::of(view, Some(begun))?.redact(&mut decoded, kind == AuditKind::CredentialRead)?;
-    Ok((if changes { encode_message(&decoded) } else { records.clone() }, guards))
+    Ok((
+        if changes {
+            encode_message(&decoded)
+        } else {
+            records.clone()
+        },
+        guards,
+    ))
 }
 
 /// Whether rows of purged realms, or items of purged accounts, still await deletion. Only erasures

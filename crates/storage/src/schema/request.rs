@@ -7,12 +7,14 @@
 //! not limited.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_accounts::{ImportAction, ItemStepResults, Outcome, PartResult, RequestKey, RequestRecord};
+use holdfast_accounts::{
+    AccountPartResult, ImportAction, ItemStepResults, Outcome, RequestKey, RequestRecord,
+};
 use holdfast_types::{
     AccountId, AccountState, Caller, Family, ItemObstacle, Millis, Realm, Refusal, RowKind,
 };
 
-use super::{Damaged, account, encode_message, decode_identifier_kind, merge, decode_message, to_array};
+use super::{Damaged, account, decode_identifier_kind, decode_message, encode_message, merge, to_array};
 use crate::proto;
 use crate::proto::item_refused::Obstacle;
 
@@ -115,7 +117,7 @@ pub fn decode(record: Bytes) -> Result<RequestRecord, Damaged> {
                     parts: done
                         .parts
                         .iter()
-                        .map(|part| PartResult {
+                        .map(|part| AccountPartResult {
                             revision: part.revision,
                             item_revision: part.item_revision,
                         })
@@ -454,7 +456,7 @@ mod tests {
         let account = AccountId::new("a").unwrap();
         let items = ItemStepResults {
             counters: vec![-1, 2],
-            parts: vec![PartResult {
+            parts: vec![AccountPartResult {
                 revision: 3,
                 item_revision: 4,
             }],

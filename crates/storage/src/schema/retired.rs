@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use holdfast_types::{AccountId, Family, Realm, RetiredSecret, RowKind};
 
-use super::{Damaged, encode_message, credential, decode_message, to_array};
+use super::{Damaged, credential, decode_message, encode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::Retired;

@@ -119,7 +119,9 @@ pub struct Record<M> {
 
 impl<M: prost::Message + Default> Record<M> {
     pub(super) fn read(view: &dyn View, kind: RowKind, key: Bytes) -> Result<Self, EngineError> {
-        let found = get(view, kind, &key, |record| super::decode_message(kind.family(), record))?;
+        let found = get(view, kind, &key, |record| {
+            super::decode_message(kind.family(), record)
+        })?;
         Ok(Record {
             stamp: found.as_ref().map(|row| row.stamp),
             value: found.map(|row| row.value).unwrap_or_default(),
@@ -138,7 +140,12 @@ impl<M: prost::Message + Default> Record<M> {
         let expect = self
             .stamp
             .map_or(ExpectedRowState::Absent, ExpectedRowState::Stamp);
-        put_if(self.kind, self.key.clone(), expect, super::encode_message(&self.value))
+        put_if(
+            self.kind,
+            self.key.clone(),
+            expect,
+            super::encode_message(&self.value),
+        )
     }
 
     /// The mutation that removes the row, unless it has changed since it was read.

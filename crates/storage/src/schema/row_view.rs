@@ -61,7 +61,7 @@ impl RowView {
     }
 
     /// Sets how much of each account the view decodes.
-    pub fn with_detail(self, detail: AccountDecodeLevel) -> Self {
+    pub fn with_account_decode_level(self, detail: AccountDecodeLevel) -> Self {
         RowView { detail, ..self }
     }
 
@@ -89,7 +89,7 @@ impl RowView {
 
     /// Declares that no account has this ID, so that evaluating a write does not look it up. The ID
     /// is a placeholder that only determines where the request's idempotency record is stored.
-    pub fn with_placeholder_id(self, id: &AccountId) -> Self {
+    pub fn with_placeholder_account_id(self, id: &AccountId) -> Self {
         self.creations
             .iter()
             .for_each(|creations| creations.cache_account(id, &None));

@@ -15,7 +15,7 @@ use holdfast_types::{
 };
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, encode_message, decode_message, to_array};
+use super::{Damaged, SHARD, decode_message, encode_message, to_array};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

@@ -19,7 +19,7 @@ use holdfast_accounts::Versioned;
 use holdfast_machine::{ExpectedRowState, Mutation, Write};
 use holdfast_types::{AccountId, Family, Realm, RealmNumber, RowKind};
 
-use super::{Damaged, SHARD, account, encode_message, indexed, decode_message, realm, row};
+use super::{Damaged, SHARD, account, decode_message, encode_message, indexed, realm, row};
 use crate::engine::{EngineError, NonBlockingRead, View};
 use crate::proto;
 
@@ -137,7 +137,7 @@ fn list_next_batches(
 /// The keys of the rows that list the index entries of `accounts`, for those rows that are not in
 /// memory. The caller prefetches these rows. They are sorted differently from the accounts, so a
 /// step would otherwise wait for the disk once per account.
-pub fn uncached_index_list_keys(
+pub fn keys_to_prefetch_for_sweep(
     view: &dyn View,
     realm: RealmNumber,
     accounts: &[AccountId],

@@ -13,7 +13,7 @@ use holdfast_machine::{ExpectedRowState, Mutation, Write};
 use holdfast_types::{Family, RealmNumber, RowKind, Usage, UsageOwner};
 
 use super::cursor::Cursor;
-use super::{Damaged, SHARD, encode_message, decode_message, row};
+use super::{Damaged, SHARD, decode_message, encode_message, row};
 use crate::engine::{EngineError, View};
 use crate::proto;
 

@@ -5,7 +5,7 @@ use holdfast_types::{
     AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, VerificationCode,
 };
 
-use super::{Damaged, encode_message, credential, decode_identifier_kind, decode_message, to_array};
+use super::{Damaged, credential, decode_identifier_kind, decode_message, encode_message, to_array};
 use crate::proto;
 
 const KIND: RowKind = RowKind::VerificationCodes;

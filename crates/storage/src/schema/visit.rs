@@ -24,7 +24,7 @@ use holdfast_types::{CaseId, Erasure, Family, Feature, Millis, Realm, RealmNumbe
 
 use super::cursor::Cursor;
 use super::keys::{self, RECEIPT_KEY_ID};
-use super::{Damaged, Record, account, encode_message, claim, ledger, realm, row, slotted};
+use super::{Damaged, Record, account, claim, encode_message, ledger, realm, row, slotted};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 pub use crate::proto::Visit;

@@ -49,7 +49,7 @@ impl Holdfast {
     }
 
     /// Makes logins use a collection that is declared with `sessions`.
-    pub fn with_real_sessions(self) -> Self {
+    pub fn with_session_collection(self) -> Self {
         let sessions = Sessions::Real;
         Holdfast { sessions, ..self }
     }

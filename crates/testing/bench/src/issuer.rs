@@ -21,11 +21,11 @@ impl IssuerKey {
 
     /// Signs a JWT with these claims.
     pub fn sign(self, claims: &Value) -> String {
-        self.sign_with(&json!({ "alg": "EdDSA", "kid": self.0.to_string() }), claims)
+        self.sign_with_header(&json!({ "alg": "EdDSA", "kid": self.0.to_string() }), claims)
     }
 
     /// Signs a JWT with this header and these claims.
-    pub fn sign_with(self, header: &Value, claims: &Value) -> String {
+    pub fn sign_with_header(self, header: &Value, claims: &Value) -> String {
         let signed = [header, claims]
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");

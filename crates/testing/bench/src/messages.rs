@@ -90,7 +90,9 @@ pub fn search(parent: &str, prefix: &str) -> v1::SearchAccountsRequest {
 
 /// Converts an UpdateAccount response to the benchmark's result. An etag mismatch is a conflict,
 /// not a failure.
-pub fn to_update_result(response: Result<v1::UpdateAccountResponse, ClientError>) -> Result<Updated, Failure> {
+pub fn to_update_result(
+    response: Result<v1::UpdateAccountResponse, ClientError>,
+) -> Result<Updated, Failure> {
     match response {
         Ok(response) => Ok(Updated::To(response.revision)),
         Err(error) if error.reason == "ETAG_MISMATCH" && error.outcome == Outcome::NotApplied => {

@@ -58,8 +58,13 @@ impl RunWindow {
 
 /// Tells one client when to start its operations.
 pub(crate) enum Pacer {
-    Closed { span: RunWindow },
-    Open { schedule: Arc<OpenLoopSchedule>, timer: Timer },
+    Closed {
+        span: RunWindow,
+    },
+    Open {
+        schedule: Arc<OpenLoopSchedule>,
+        timer: Timer,
+    },
 }
 
 /// The start of one operation.

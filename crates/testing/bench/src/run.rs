@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 
 use crate::actor::{Actor, RunState, log_in, new_login, verify_account};
 use crate::measurement::{Generator, Measurement, Prepared};
-use crate::pace::{Pacer, RunWindow, OpenLoopSchedule};
+use crate::pace::{OpenLoopSchedule, Pacer, RunWindow};
 use crate::plan::{Load, Options, Plan};
 use crate::record::Population;
 use crate::seconds::LatencyTimeline;

@@ -77,7 +77,9 @@ impl LocalNode {
     pub fn serve_command(&self, binary: &Path) -> Command {
         let mut command = Command::new(binary);
         environment::remove_env_vars(&mut command, |name| {
-            PER_NODE_ENV_PREFIXES.iter().any(|section| name.starts_with(section))
+            PER_NODE_ENV_PREFIXES
+                .iter()
+                .any(|section| name.starts_with(section))
         });
         command.arg("serve").arg("--config").arg(self.config());
         command

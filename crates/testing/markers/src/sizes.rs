@@ -11,7 +11,7 @@ const fn real_or_simulated<T: Copy>(real: T, simulated: T) -> T {
 
 /// Maximum number of items that a background scan or expiry handles in one step. It is small,
 /// because other writes wait for the step.
-pub const STEP_ITEMS_MAX: usize = real_or_simulated(128, 2);
+pub const ITEMS_PER_BACKGROUND_STEP_MAX: usize = real_or_simulated(128, 2);
 
 /// Maximum number of rows that one step of a realm's purge reads.
 pub const PURGE_ROWS_MAX: usize = real_or_simulated(512, 8);
@@ -28,7 +28,7 @@ pub const VISIT_WRITES_MAX: usize = real_or_simulated(128, 4);
 
 /// Maximum number of hash slots that the cache of hot rows uses to track writes. Each slot takes 8
 /// bytes. The simulation has few slots, so that keys collide.
-pub const HOT_ROW_MARKS_MAX: usize = real_or_simulated(1 << 24, 1 << 8);
+pub const HOT_ROW_GENERATION_SLOTS_MAX: usize = real_or_simulated(1 << 24, 1 << 8);
 
 /// The size above which a node's stored data counts as large. A snapshot of smaller data takes only
 /// seconds to send.
@@ -63,7 +63,7 @@ pub const EXAMINED_FILES: usize = real_or_simulated(1_000, 2);
 
 /// When a session's idle timeout is renewed, the account's last-use time (for retention rules) is
 /// updated only if it is at least this old, in milliseconds.
-pub const ACCOUNT_USE_RESOLUTION_MS: u64 = real_or_simulated(3_600_000, 1_000);
+pub const ACCOUNT_LAST_USE_RESOLUTION_MS: u64 = real_or_simulated(3_600_000, 1_000);
 
 /// The shortest time after which retention may delete an unused account, in milliseconds.
-pub const INACTIVE_MS_MIN: u64 = real_or_simulated(86_400_000, 4_000);
+pub const RETENTION_INACTIVITY_MS_MIN: u64 = real_or_simulated(86_400_000, 4_000);

@@ -123,7 +123,7 @@ impl Proxy {
     }
 
     /// Changes the target, and closes the open connections.
-    pub async fn switch_to(&self, target: String) {
+    pub async fn switch_target_and_disconnect(&self, target: String) {
         self.redirect_new_connections(target);
         self.cut().await;
     }

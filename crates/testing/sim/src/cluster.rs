@@ -43,7 +43,7 @@ use processes::restart_exited_processes;
 pub(crate) use regions::{ZONES, machine_id_of_member, region_name, zone_of};
 pub(crate) use settings::OPERATOR_CALLER;
 use settings::{
-    ADMIN_PORT, CLIENT_PORT, CHANGED_PEER_PORT, OTHER_CLUSTER_ID, PEER_PORT, address, client_config,
+    ADMIN_PORT, CHANGED_PEER_PORT, CLIENT_PORT, OTHER_CLUSTER_ID, PEER_PORT, address, client_config,
     initial_member, node_config,
 };
 pub use settings::{admin_address, ip, member_addresses};

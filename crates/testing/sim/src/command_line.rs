@@ -260,7 +260,9 @@ fn run_swarm(options: &Options) -> Result<bool, ErrorMessage> {
     let too_few = !options.lives && swarm.totals.operations_per_second() < OPERATIONS_PER_SECOND_MIN;
     let busy = !(too_few && swarm.totals.runs >= RUNS_TO_CHECK_OPERATION_RATE_MIN);
     if !busy {
-        println!("FAILED: clients began fewer than {OPERATIONS_PER_SECOND_MIN} operations per simulated second");
+        println!(
+            "FAILED: clients began fewer than {OPERATIONS_PER_SECOND_MIN} operations per simulated second"
+        );
     }
     let decided = swarm.totals.inconclusive_check_fraction() <= INCONCLUSIVE_CHECK_FRACTION_MAX;
     if !decided {
@@ -311,7 +313,10 @@ fn run_regressions(options: &Options) -> Result<bool, ErrorMessage> {
     };
     let passed = parallel_map(&regressions::stored_run_paths()?, |path| {
         let summary = child::run(&RunSource::Stored(path), &how)?;
-        println!("{}: {summary}", regressions::stored_run_name(path).unwrap_or_default());
+        println!(
+            "{}: {summary}",
+            regressions::stored_run_name(path).unwrap_or_default()
+        );
         if !summary.violations.is_empty() {
             swarm::print_failure(&summary);
         }

@@ -162,7 +162,9 @@ impl FailStopJudge {
             return;
         };
         failed.update_time_since_failure();
-        if failed.incarnation != incarnation || failed.ran_for < SEND_GRACE_AFTER_DISK_FAILURE || failed.reported
+        if failed.incarnation != incarnation
+            || failed.ran_for < SEND_GRACE_AFTER_DISK_FAILURE
+            || failed.reported
         {
             return;
         }

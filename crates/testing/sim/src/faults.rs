@@ -217,7 +217,9 @@ impl FaultContext {
             Fault::Slow { factor } => network::slow_down_links(self, *factor, duration).await,
             Fault::Lossy { loss } => network::make_links_lossy(*loss, duration).await,
             Fault::Duplicates { share } => network::duplicate_requests(*share, duration).await,
-            Fault::LoseAnswers { target } => network::drop_responses_to_clients(self, *target, duration).await,
+            Fault::LoseAnswers { target } => {
+                network::drop_responses_to_clients(self, *target, duration).await
+            }
             Fault::LoseRequests { target } => network::lose_requests(self, *target, duration).await,
             Fault::PoorLink {
                 from,
@@ -275,7 +277,9 @@ impl FaultContext {
             Fault::Drain { target } => operators::drain(self, *target, duration).await,
             Fault::TriggerSnapshot { target } => operators::trigger_snapshot(self, *target, duration).await,
             Fault::Reindex => operators::reindex(self, duration).await,
-            Fault::Reconfigure { target } => operators::restart_with_other_settings(self, *target, duration).await,
+            Fault::Reconfigure { target } => {
+                operators::restart_with_other_settings(self, *target, duration).await
+            }
             Fault::Misname { target, what } => {
                 mistakes::restart_with_wrong_id(self, *target, *what, duration).await
             }

@@ -34,13 +34,14 @@ pub use self::end_state::{Change, ChangeKind, ClaimView, EndState, Rules};
 pub use self::feed::{FeedChange, FeedMessage, FeedStart};
 pub use self::input::{Consistency, ImportMode, Input};
 pub use self::items::{
-    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemEvent, ItemView, Precondition, REALM_PSEUDO_ACCOUNT,
+    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress,
+    ItemAnswer, ItemCall, ItemEvent, ItemView, Precondition, REALM_PSEUDO_ACCOUNT,
 };
 pub use self::lifecycle::{LifecycleChange, SUPPORT_RESTRICTION_CODE};
 pub use self::logins::{LOGIN_ACCOUNT_PREFIX, LoginEvent, LoginFact, RestrictionEndTimes};
 pub use self::outcome::{
-    AccountView, ImportAction, Outcome, Output, RESTRICTION_FINGERPRINT_SUFFIX, Reason, State, fingerprint_implies_restriction,
+    AccountView, ImportAction, Outcome, Output, RESTRICTION_FINGERPRINT_SUFFIX, Reason, State,
+    fingerprint_implies_restriction,
 };
 pub use self::sessions::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
 
@@ -169,7 +170,11 @@ mod tests {
                 operations: vec![operation],
                 ..History::default()
             };
-            history.adjust_for_duplicate_delivery().operations.remove(0).outcome
+            history
+                .adjust_for_duplicate_delivery()
+                .operations
+                .remove(0)
+                .outcome
         };
         assert_eq!(outcome(Reason::Other("NO_LEADER".into())), Outcome::Unknown);
         assert_eq!(outcome(Reason::RequestIdExpired), Outcome::Unknown);

@@ -248,7 +248,9 @@ fn check_orphan_rows(view: &dyn View, realms: &BTreeSet<[u8; 4]>) -> Result<BTre
     const KINDS_THAT_SURVIVE_REALM_PURGE: [RowKind; 3] = [RowKind::Request, RowKind::Due, RowKind::Change];
     let mut problems = BTreeSet::new();
     for kind in RowKind::ALL {
-        if !matches!(kind.owner(), Owner::Account | Owner::Realm) || KINDS_THAT_SURVIVE_REALM_PURGE.contains(kind) {
+        if !matches!(kind.owner(), Owner::Account | Owner::Realm)
+            || KINDS_THAT_SURVIVE_REALM_PURGE.contains(kind)
+        {
             continue;
         }
         // The offset of the realm's number in a key depends on the column family. The number

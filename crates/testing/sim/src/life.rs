@@ -161,7 +161,8 @@ impl LongLifeContext<'_> {
         self.check_all_people().await?;
         self.reread_and_check_sessions().await?;
         self.request_erasure_compaction().await?;
-        self.await_erasure_stage("clean", |status| status.clean_number).await?;
+        self.await_erasure_stage("clean", |status| status.clean_number)
+            .await?;
         sleep(receipts::CHECK_INTERVAL * 2).await;
         Ok(())
     }

@@ -20,7 +20,7 @@ static LATEST_MESSAGES: Mutex<VecDeque<(u64, network::SentMessage)>> = Mutex::ne
 /// Starts recording and checking the messages on the network.
 pub(crate) fn start_recording(cluster: &Arc<Cluster>, fail_stop: &Arc<FailStopJudge>) {
     let (cluster, fail_stop) = (Arc::clone(cluster), Arc::clone(fail_stop));
-    network::set_listener(move |overheard| {
+    network::set_message_listener(move |overheard| {
         fail_stop.check_message(&cluster, &overheard);
         cluster.divergence_judge().check_message(&cluster, &overheard);
         let mut latest = LATEST_MESSAGES.lock();

@@ -350,7 +350,9 @@ impl MonitorState {
                 // The leader's entries must also equal the committed ones. This finds a different
                 // entry at the same index.
                 let purged = status.purged.map_or(0, |purged| purged.index);
-                let from = committed.saturating_sub(LOG_ENTRIES_PER_COMPARISON_MAX).max(purged + 1);
+                let from = committed
+                    .saturating_sub(LOG_ENTRIES_PER_COMPARISON_MAX)
+                    .max(purged + 1);
                 self.check_applied_entries(id, from, committed, disk);
             }
         }

@@ -30,7 +30,7 @@ use tracing::Level;
 
 pub(crate) use self::at_rest::wait_for_convergence;
 use self::at_rest::{
-    check_same_membership, surplus_tasks_by_location, read_end_states, task_counts, wait_for_due_cleanups,
+    check_same_membership, read_end_states, surplus_tasks_by_location, task_counts, wait_for_due_cleanups,
 };
 use crate::cluster::Cluster;
 use crate::config::{Configuration, Fault, ScheduledFault};

@@ -224,7 +224,11 @@ impl PrivacyWorkload {
             .iter()
             .flat_map(|id| status.members.iter().map(move |one| (id, one.node_id)))
         {
-            if let Some(place) = self.cluster.disk(member).find(personal_data_marker(id).as_bytes()) {
+            if let Some(place) = self
+                .cluster
+                .disk(member)
+                .find(personal_data_marker(id).as_bytes())
+            {
                 self.report_violation(
                     "erasure",
                     format!("the purge of {id} is clean, but node {member} has it in {place}"),
@@ -269,7 +273,10 @@ impl PrivacyWorkload {
             .request_compaction(client, options)
             .await
             .map_err(|error| error.to_string())?;
-        let status = self.check_privacy_status().await.map_err(|error| error.to_string())?;
+        let status = self
+            .check_privacy_status()
+            .await
+            .map_err(|error| error.to_string())?;
         let (erasures, mut members) = (status.erasures.clone().unwrap_or_default(), status.members.iter());
         let may_wait = members.any(|member| self.cluster.node(member.node_id).is_none());
         match erasures.recorded_number >= number && (erasures.clean_number >= number || may_wait) {

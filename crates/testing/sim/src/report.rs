@@ -157,7 +157,9 @@ fn failure_times(history: &History, named: &BTreeSet<u64>, trace: &[String]) -> 
         .flat_map(|operation| [Some(operation.invoked), operation.returned])
         .flatten()
         .collect();
-    let violations = trace.iter().filter(|line| event_of_trace_line(line) == "violation");
+    let violations = trace
+        .iter()
+        .filter(|line| event_of_trace_line(line) == "violation");
     moments.extend(violations.map(|line| time_of_trace_line(line)));
     if moments.is_empty() {
         moments.extend(trace.last().map(|line| time_of_trace_line(line)));

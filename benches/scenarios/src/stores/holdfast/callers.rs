@@ -72,7 +72,7 @@ pub(super) fn token(kind: Token) -> TokenSource {
     let ids: Vec<_> = (0..17).map(|_| uuid::Uuid::now_v7()).collect();
     let claims = json!({ "iss": "bench", "aud": "holdfast", "sub": "load", "exp": u32::MAX, "ids": ids });
     let good = KEY.sign(&claims);
-    let forged = IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
+    let forged = IssuerKey(2).sign_with_header(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
     let began = Instant::now();
     TokenSource::supplier(move || match kind {
         Token::Forged if began.elapsed() > GOOD_AT_FIRST => Ok(forged.clone()),

@@ -95,7 +95,9 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
     let mut stores_records = true;
     while left > 0 {
         request.page_size = i32::try_from(left).unwrap_or(i32::MAX);
-        let page = client.list_audit_records(request.clone(), &global.call_options()).await?;
+        let page = client
+            .list_audit_records(request.clone(), &global.call_options())
+            .await?;
         for record in &page.records {
             match global.output {
                 Format::Json => output::print_line(&record_json(record).to_string())?,

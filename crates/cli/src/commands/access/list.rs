@@ -20,6 +20,9 @@ pub(super) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
     let request = v1::GetAccessRequest {
         consistency: list.freshness.consistency()?,
     };
-    let response = global.client()?.get_access(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .get_access(request, &global.call_options())
+        .await?;
     show::print_rules(global, response.access, &response.consistency_token, false)
 }

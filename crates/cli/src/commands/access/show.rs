@@ -81,7 +81,10 @@ pub(super) fn print_rules(
                 .iter()
                 .map(|one| vec![one.serial_number.clone(), since(one)]);
             text.push_str("\n\n");
-            text.push_str(&output::format_table(&["REVOKED CERTIFICATE", "SINCE"], rows.collect()));
+            text.push_str(&output::format_table(
+                &["REVOKED CERTIFICATE", "SINCE"],
+                rows.collect(),
+            ));
         }
         for one in stopped {
             let since = one.stop_time.map(time_text).unwrap_or_default();

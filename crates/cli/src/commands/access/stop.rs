@@ -4,7 +4,7 @@ use clap::Args;
 use holdfast_client::v1;
 use serde_json::json;
 
-use crate::terminal::args::{AuditArgs, Global, not_empty, consistency_token_text};
+use crate::terminal::args::{AuditArgs, Global, consistency_token_text, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -54,5 +54,6 @@ pub(super) async fn run(stop: &Stop, global: &Global) -> Result<(), Failure> {
         false => format!("the writes of {name:?} are stopped"),
         true => format!("the writes of {name:?} are not stopped"),
     };
-    output::print_result(global.output, &document, || done.clone()).map_err(|failure| failure.after_successful_change(&done))
+    output::print_result(global.output, &document, || done.clone())
+        .map_err(|failure| failure.after_successful_change(&done))
 }

@@ -22,7 +22,10 @@ pub(super) async fn run(whoami: &Whoami, global: &Global) -> Result<(), Failure>
     let request = v1::GetCallerRequest {
         consistency: whoami.freshness.consistency()?,
     };
-    let caller = global.client()?.get_caller(request, &global.call_options()).await?;
+    let caller = global
+        .client()?
+        .get_caller(request, &global.call_options())
+        .await?;
     let roles = role_names(caller.roles());
     let document = json!({
         "name": caller.name,

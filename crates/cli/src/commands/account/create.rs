@@ -105,7 +105,10 @@ pub(crate) async fn run(create: &Create, global: &Global) -> Result<(), Failure>
         context: create.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.create_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .create_account(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "created", response.account, &response.consistency_token)
 }
 

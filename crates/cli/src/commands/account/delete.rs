@@ -31,6 +31,9 @@ pub(crate) async fn run(delete: &Delete, global: &Global) -> Result<(), Failure>
         context: delete.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.delete_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .delete_account(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "deleted", response.account, &response.consistency_token)
 }

@@ -32,7 +32,10 @@ pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Fa
         context: command.change.why.request_context(),
         kept_session: None,
     };
-    let response = global.client()?.end_sessions(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .end_sessions(request, &global.call_options())
+        .await?;
     let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
     let document = json!({ "name": name, "revision": response.revision, "collections": collections });
     output::print_result(global.output, &document, || text)

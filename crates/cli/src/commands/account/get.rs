@@ -27,6 +27,9 @@ pub(crate) async fn run(get: &Get, global: &Global) -> Result<(), Failure> {
         consistency: get.freshness.consistency()?,
         read_mask: get.fields.read_mask(),
     };
-    let response = global.client()?.get_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .get_account(request, &global.call_options())
+        .await?;
     show::print_account(global, response.account, &response.consistency_token)
 }

@@ -43,7 +43,9 @@ pub(crate) async fn run(history: &History, global: &Global) -> Result<(), Failur
             consistency: history.freshness.consistency()?,
             of_items: history.items,
         };
-        let page = client.list_account_changes(request, &global.call_options()).await?;
+        let page = client
+            .list_account_changes(request, &global.call_options())
+            .await?;
         for change in page.changes {
             let change = ChangeJson::from(change);
             match global.output {

@@ -58,7 +58,10 @@ pub(crate) async fn place_hold(hold: &Hold, global: &Global) -> Result<(), Failu
         context: hold.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.place_legal_hold(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .place_legal_hold(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "held", response.account, &response.consistency_token)
 }
 
@@ -70,7 +73,10 @@ pub(crate) async fn show_held_account(held: &Held, global: &Global) -> Result<()
         context: held.why.request_context(),
         consistency: None,
     };
-    let response = global.client()?.get_held_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .get_held_account(request, &global.call_options())
+        .await?;
     if let Some(account) = &response.account
         && changed_since_hold(account, &held.case_reference)
     {
@@ -99,6 +105,9 @@ pub(crate) async fn lift_hold(lift: &LiftHold, global: &Global) -> Result<(), Fa
         context: lift.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.lift_legal_hold(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .lift_legal_hold(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "changed", response.account, &response.consistency_token)
 }

@@ -87,7 +87,10 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         context: identifiers.change.why.request_context(),
         read_mask: None,
     };
-    match client.change_identifiers(request.clone(), &global.call_options()).await {
+    match client
+        .change_identifiers(request.clone(), &global.call_options())
+        .await
+    {
         Ok(response) => {
             show::print_changed_account(global, "changed", response.account, &response.consistency_token)
         }
@@ -135,11 +138,12 @@ fn build_identifier_changes(
         verify_time: None,
     };
     for typed in &identifiers.primary {
-        find_identifier_to_verify_or_make_primary(typed, known, rules, &mut added, &mut replaced).primary = Some(true);
+        find_identifier_to_verify_or_make_primary(typed, known, rules, &mut added, &mut replaced).primary =
+            Some(true);
     }
     for typed in &identifiers.verify {
-        find_identifier_to_verify_or_make_primary(typed, known, rules, &mut added, &mut replaced).verification =
-            Some(verification.clone());
+        find_identifier_to_verify_or_make_primary(typed, known, rules, &mut added, &mut replaced)
+            .verification = Some(verification.clone());
     }
     let removed = identifiers.remove.iter().cloned().map(OneChange::Remove);
     let replaced = replaced.into_iter().map(|(old, new)| {
@@ -157,7 +161,10 @@ fn build_identifier_changes(
 }
 
 /// The changes for `--move`, each of which takes an identifier from another account.
-fn changes_for_moved_identifiers(identifiers: &Identifiers, global: &Global) -> Result<Vec<OneChange>, Failure> {
+fn changes_for_moved_identifiers(
+    identifiers: &Identifiers,
+    global: &Global,
+) -> Result<Vec<OneChange>, Failure> {
     let (pairs, _) = identifiers.moved.as_chunks();
     let moved = pairs.iter().map(|[identifier, account]| {
         let identifier = parse_reference(identifier).map_err(Failure::usage)?;

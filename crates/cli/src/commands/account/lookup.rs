@@ -50,7 +50,10 @@ pub(crate) async fn run(lookup: &Lookup, global: &Global) -> Result<(), Failure>
         consistency: lookup.freshness.consistency()?,
         read_mask: lookup.fields.read_mask(),
     };
-    let response = global.client()?.lookup_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .lookup_account(request, &global.call_options())
+        .await?;
     show::print_lookup(global, response)
 }
 

@@ -32,7 +32,9 @@ pub(super) async fn run(
             consistency: freshness.consistency()?,
             read_mask: read_mask.clone(),
         };
-        let response = client.batch_lookup_accounts(request, &global.call_options()).await?;
+        let response = client
+            .batch_lookup_accounts(request, &global.call_options())
+            .await?;
         let results = response.results;
         if results.len() != batch.len() {
             let why = "the response does not have a result for each identifier";

@@ -43,7 +43,10 @@ pub(crate) async fn merge(merge: &Merge, global: &Global) -> Result<(), Failure>
         context: merge.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.merge_accounts(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .merge_accounts(request, &global.call_options())
+        .await?;
     let change = format!("merged with {}", merge.other);
     show::print_changed_account(global, &change, response.account, &response.consistency_token)
 }
@@ -56,6 +59,9 @@ pub(crate) async fn undo_merge(unmerge: &Unmerge, global: &Global) -> Result<(),
         context: unmerge.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.undo_merge(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .undo_merge(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "separated", response.account, &response.consistency_token)
 }

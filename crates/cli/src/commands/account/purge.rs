@@ -36,6 +36,9 @@ pub(crate) async fn run(purge: &Purge, global: &Global) -> Result<(), Failure> {
         context: purge.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.purge_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .purge_account(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "purged", response.account, &response.consistency_token)
 }

@@ -69,7 +69,10 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         read_mask: None,
         etag: restrict.etag.clone().unwrap_or_default(),
     };
-    let response = global.client()?.add_restriction(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .add_restriction(request, &global.call_options())
+        .await?;
     show::print_changed_account(
         global,
         "restricted",

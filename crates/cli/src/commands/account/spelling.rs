@@ -69,7 +69,11 @@ pub(super) fn has_exact_spelling(typed: &v1::IdentifierReference, identifier: &v
 }
 
 /// Whether `typed` is another spelling of this identifier.
-fn is_other_spelling(typed: &v1::IdentifierReference, identifier: &v1::Identifier, rules: &RealmConfig) -> bool {
+fn is_other_spelling(
+    typed: &v1::IdentifierReference,
+    identifier: &v1::Identifier,
+    rules: &RealmConfig,
+) -> bool {
     if (typed.kind, &typed.issuer) != (identifier.kind, &identifier.issuer) {
         return false;
     }

@@ -29,6 +29,9 @@ pub(crate) async fn run(undelete: &Undelete, global: &Global) -> Result<(), Fail
         context: undelete.change.why.request_context(),
         read_mask: None,
     };
-    let response = global.client()?.undelete_account(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .undelete_account(request, &global.call_options())
+        .await?;
     show::print_changed_account(global, "restored", response.account, &response.consistency_token)
 }

@@ -212,7 +212,10 @@ fn print_clusters(clusters: &[Summary]) -> Result<(), Failure> {
         ]
     };
     let head = ["CLUSTER", "GENERATION", "LAST SEEN", "RESTORED FROM", "ROLE"];
-    output::print_line(&format!("\n{}", format_table(&head, clusters.iter().map(row).collect())))
+    output::print_line(&format!(
+        "\n{}",
+        format_table(&head, clusters.iter().map(row).collect())
+    ))
 }
 
 /// Finds the archived log after each backup.

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use holdfast_backup::{Provenance, shell_quote, time_text};
 use holdfast_restore::{
-    ArchiveEnd, Change, Changes, EndedSessions, ErasureReport, Outcome, ReappliedErasures, Report,
+    Change, Changes, EndedSessions, ErasureReport, LogArchiveCompleteness, Outcome, ReappliedErasures, Report,
 };
 use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
@@ -25,7 +25,8 @@ impl RenderedReport {
     /// Renders a restore report, and prints its warnings.
     pub(crate) fn of(report: &Report, host: &TerminalRestoreHost) -> Self {
         let (erasures, erased) = render_erasures(&report.erased);
-        let (left_out, named) = render_left_out_changes(&report.changes, &host.left_out.path.to_string_lossy());
+        let (left_out, named) =
+            render_left_out_changes(&report.changes, &host.left_out.path.to_string_lossy());
         let (purpose, meant) = render_cluster_origin(report);
         let (collections, about_sessions) = render_ended_sessions(report.ended.as_ref());
         let fate = report.ended.as_ref().map_or("kept", |_| "ended");
@@ -51,7 +52,7 @@ impl RenderedReport {
 
 /// Whether all acknowledged writes of the old cluster were archived, and what to do if not.
 pub(super) fn render_archive_completeness(report: &Report, directory: &Path, now: Millis) -> (Value, String) {
-    let ArchiveEnd {
+    let LogArchiveCompleteness {
         cluster_id,
         archive,
         is_complete,

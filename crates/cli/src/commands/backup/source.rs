@@ -84,10 +84,15 @@ impl SourceNodes<'_> {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         };
-        self.open_stream_from_any_node(&v1::ExportStateRequest { keep, ..request }).await
+        self.open_stream_from_any_node(&v1::ExportStateRequest { keep, ..request })
+            .await
     }
 
-    async fn open_stream_from_node(&self, node: &str, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
+    async fn open_stream_from_node(
+        &self,
+        node: &str,
+        request: &v1::ExportStateRequest,
+    ) -> Result<StateStream, Failure> {
         let address = nodes::resolve_address(self.client, self.global, node).await?;
         let node = self.client.node(&address)?;
         match node
@@ -101,7 +106,10 @@ impl SourceNodes<'_> {
 
     /// Starts streaming a snapshot from the most suitable node. If a node cannot send one, the next
     /// node is tried.
-    async fn open_stream_from_any_node(&self, request: &v1::ExportStateRequest) -> Result<StateStream, Failure> {
+    async fn open_stream_from_any_node(
+        &self,
+        request: &v1::ExportStateRequest,
+    ) -> Result<StateStream, Failure> {
         let (client, global) = (self.client, self.global);
         let addresses = match self.chosen {
             Some(node) => vec![nodes::resolve_address(client, global, node).await?],

@@ -89,7 +89,10 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .map_err(backup_failure)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
     let kin = generations
-        .family(&manifest.cluster_id, &verify.ledgers.reapply_erasures_by_cluster()?)
+        .family(
+            &manifest.cluster_id,
+            &verify.ledgers.reapply_erasures_by_cluster()?,
+        )
         .await
         .map_err(backup_failure)?;
     require_newest_state(&kin, &chosen)
@@ -193,7 +196,11 @@ async fn check_ledgers(
     Ok(later)
 }
 
-fn write_later_erasures_file(file: &Path, view: &Arc<dyn View>, later: &LaterErasures) -> Result<(), Failure> {
+fn write_later_erasures_file(
+    file: &Path,
+    view: &Arc<dyn View>,
+    later: &LaterErasures,
+) -> Result<(), Failure> {
     let lines = losses(view, later)
         .map_err(engine_failure)?
         .into_iter()

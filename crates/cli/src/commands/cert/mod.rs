@@ -130,7 +130,11 @@ impl IssuedCert {
 }
 
 /// The parameters of a leaf certificate with these host names and IP addresses.
-fn leaf_cert_params(names: Vec<String>, common_name: &str, valid: Duration) -> Result<CertificateParams, Failure> {
+fn leaf_cert_params(
+    names: Vec<String>,
+    common_name: &str,
+    valid: Duration,
+) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(names).map_err(|error| cert_creation_failure(&error))?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -65,7 +65,8 @@ pub(crate) async fn run(revoke: &Revoke, global: &Global) -> Result<(), Failure>
         false => format!("the certificate with the serial number {serial} is revoked"),
         true => format!("the certificate with the serial number {serial} is not revoked"),
     };
-    output::print_result(global.output, &document, || done.clone()).map_err(|failure| failure.after_successful_change(&done))
+    output::print_result(global.output, &document, || done.clone())
+        .map_err(|failure| failure.after_successful_change(&done))
 }
 
 /// The serial number of the first certificate in a file.

@@ -29,7 +29,10 @@ pub(crate) async fn run(confirm: &ConfirmTime, global: &Global) -> Result<(), Fa
         context: confirm.why.request_context(),
         time: Some(timestamp(SystemClock.now())),
     };
-    let done = global.client()?.confirm_time(request, &global.call_options()).await?;
+    let done = global
+        .client()?
+        .confirm_time(request, &global.call_options())
+        .await?;
     let [confirmed_s, set_back_s] =
         [done.confirmed, done.set_back].map(|span| span.map_or(0, |span| span.seconds.unsigned_abs()));
     let resume_time = done.oldest_birth_time.map(time_text);

@@ -79,8 +79,8 @@ pub(super) fn print_membership(
     }
     output::print_result(global.output, &document, || {
         let rows = membership.members.iter().map(member_row).collect();
-        let table =
-            output::format_table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows) + &members_by_zone(&membership);
+        let table = output::format_table(&["NODE", "ROLE", "PEER", "CLIENT", "ADMIN"], rows)
+            + &members_by_zone(&membership);
         let warning = warning.map_or_else(String::new, |warning| format!("\nwarning: {warning}"));
         if validate_only {
             format!("{table}\nthis would be the result; nothing was changed (--validate-only){warning}")

@@ -76,7 +76,9 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
             None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::current_binary())),
         };
         match next::plan_restart(&found, &due) {
-            NextRestart::Restart { node_id, admin } => return print_next_node_to_restart(global, node_id, &admin, &due),
+            NextRestart::Restart { node_id, admin } => {
+                return print_next_node_to_restart(global, node_id, &admin, &due);
+            }
             NextRestart::Done => return print_restarts_complete(global, next::leader_shard(&found)),
             NextRestart::Wait(why) if Instant::now() >= give_up => {
                 return Err(
@@ -95,7 +97,12 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
 }
 
 /// Prints the node to restart next.
-fn print_next_node_to_restart(global: &Global, node_id: u64, admin: &str, due: &RestartFilter) -> Result<(), Failure> {
+fn print_next_node_to_restart(
+    global: &Global,
+    node_id: u64,
+    admin: &str,
+    due: &RestartFilter,
+) -> Result<(), Failure> {
     let document = json!({ "node_id": node_id, "admin": admin, "done": false });
     output::print_result(global.output, &document, || {
         let what = match due {

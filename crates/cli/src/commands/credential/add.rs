@@ -60,7 +60,10 @@ pub(crate) async fn run(add: &Add, global: &Global) -> Result<(), Failure> {
         kept_session: None,
         end_sessions: matches!(add.kind, Kind::PasswordHash),
     };
-    let response = global.client()?.add_credential(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .add_credential(request, &global.call_options())
+        .await?;
     let credential = response.credential.ok_or_else(|| {
         let why = "this request added the credential before, and it was revoked since";
         Failure::new(Exit::NotFound, why)

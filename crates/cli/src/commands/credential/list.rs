@@ -25,7 +25,10 @@ pub(crate) async fn run(list: &List, global: &Global) -> Result<(), Failure> {
         name: global.account_name(&list.account),
         consistency: list.freshness.consistency()?,
     };
-    let found = global.client()?.list_credentials(request, &global.call_options()).await?;
+    let found = global
+        .client()?
+        .list_credentials(request, &global.call_options())
+        .await?;
     let activity = found.activity.clone().unwrap_or_default();
     let credentials: Vec<Value> = found.credentials.iter().map(show::credential_json).collect();
     let document = json!({

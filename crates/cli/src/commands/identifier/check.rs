@@ -29,7 +29,10 @@ pub(super) async fn run(check: &Check, global: &Global) -> Result<(), Failure> {
         identifier: Some(check.identifier.clone()),
         consistency: check.freshness.consistency()?,
     };
-    let found = global.client()?.check_identifier(request, &global.call_options()).await?;
+    let found = global
+        .client()?
+        .check_identifier(request, &global.call_options())
+        .await?;
     let availability = found
         .availability()
         .as_str_name()

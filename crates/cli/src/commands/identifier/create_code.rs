@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::Purpose;
 use crate::commands::account::reference::parse_reference;
-use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, consistency_token_text};
+use crate::terminal::args::{ChangeArgs, Global, consistency_token_text, duration_with_unit};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 

@@ -10,8 +10,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
-use holdfast_wire::convert::reads::AT_LEAST_FIELD;
-use holdfast_wire::convert::realms::add_new_rule_paths;
+use holdfast_wire::convert::reads::AT_LEAST_TOKEN_FIELD;
+use holdfast_wire::convert::realms::add_paths_unknown_to_old_releases;
 use serde_json::Value;
 
 use crate::commands::export::position_file_path;
@@ -119,7 +119,7 @@ async fn update_realm_rules(
         etag,
         ..v1::UpdateRealmRequest::default()
     };
-    add_new_rule_paths(request.realm.as_ref(), request.update_mask.as_mut());
+    add_paths_unknown_to_old_releases(request.realm.as_ref(), request.update_mask.as_mut());
     client.update_realm(request, &global.call_options()).await?;
     Ok(())
 }
@@ -163,7 +163,10 @@ async fn is_realm_empty(
         ..v1::ListAccountsRequest::default()
     };
     let page = client.list_accounts(request, options).await.map_err(|error| {
-        let is_other = error.violations.iter().any(|one| one.field == AT_LEAST_FIELD);
+        let is_other = error
+            .violations
+            .iter()
+            .any(|one| one.field == AT_LEAST_TOKEN_FIELD);
         let failure = match is_other {
             true => Failure::usage("--endpoints and --admin-endpoints lead to different clusters"),
             false => Failure::from(error),

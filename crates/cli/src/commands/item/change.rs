@@ -14,7 +14,7 @@ use prost_types::Timestamp;
 use serde_json::json;
 
 use super::{ItemRef, collection_resource_name, open_input, print_item};
-use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty, consistency_token_text};
+use crate::terminal::args::{ChangeArgs, Global, consistency_token_text, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output;
 
@@ -146,7 +146,10 @@ impl Update {
             request_id: self.change.request_id(),
             context: self.change.why.request_context(),
         };
-        let response = global.client()?.update_item(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .update_item(request, &global.call_options())
+            .await?;
         print_stored_item(
             global,
             &response.etag,
@@ -163,7 +166,8 @@ fn print_stored_item(
     token: &[u8],
 ) -> Result<(), Failure> {
     let expires = expire_time.map(time_text);
-    let document = json!({ "etag": etag, "expire_time": expires, "consistency_token": consistency_token_text(token) });
+    let document =
+        json!({ "etag": etag, "expire_time": expires, "consistency_token": consistency_token_text(token) });
     let until = expires.map(|time| format!(", until {time}")).unwrap_or_default();
     let shown = output::print_result(global.output, &document, || {
         format!("stored with etag {etag}{until}")
@@ -273,7 +277,10 @@ impl Take {
             "the item was taken, and `--request-id {}` shows it again",
             request.request_id
         );
-        let response = global.client()?.take_item(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .take_item(request, &global.call_options())
+            .await?;
         let state = (self.item.account == "-").then(|| response.account_state());
         print_item(global, response.item, state, &response.consistency_token)
             .map_err(|failure| failure.after_successful_change(again))
@@ -324,7 +331,10 @@ impl Add {
             request_id: self.change.request_id(),
             context: self.change.why.request_context(),
         };
-        let response = global.client()?.increment_item(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .increment_item(request, &global.call_options())
+            .await?;
         let document = json!({
             "value": response.value,
             "etag": response.etag,

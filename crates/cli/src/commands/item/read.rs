@@ -68,7 +68,10 @@ impl Lookup {
             read_mask: None,
             consistency: self.freshness.consistency()?,
         };
-        let response = global.client()?.lookup_item(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .lookup_item(request, &global.call_options())
+            .await?;
         let state = Some(response.account_state());
         print_item(global, response.item, state, &response.consistency_token)
     }

@@ -20,6 +20,9 @@ pub(super) async fn run(get: &Get, global: &Global) -> Result<(), Failure> {
         name: global.realm_name(),
         consistency: get.freshness.consistency()?,
     };
-    let response = global.client()?.get_realm(request, &global.call_options()).await?;
+    let response = global
+        .client()?
+        .get_realm(request, &global.call_options())
+        .await?;
     show::print_realm(global, response.realm, &response.consistency_token, false)
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::show;
 use crate::commands::reach::SessionOwner;
-use crate::terminal::args::{AuditArgs, Global, duration_with_unit, not_empty, consistency_token_text};
+use crate::terminal::args::{AuditArgs, Global, consistency_token_text, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -19,7 +19,9 @@ pub(super) async fn list(global: &Global) -> Result<(), Failure> {
     let (client, mut request) = (global.client()?, v1::ListRealmsRequest::default());
     let mut realms = Vec::new();
     loop {
-        let page = client.list_realms(request.clone(), &global.call_options()).await?;
+        let page = client
+            .list_realms(request.clone(), &global.call_options())
+            .await?;
         realms.extend(page.realms);
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
@@ -73,7 +75,10 @@ impl Create {
             context: self.why.request_context(),
             ..v1::CreateRealmRequest::default()
         };
-        let response = global.client()?.create_realm(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .create_realm(request, &global.call_options())
+            .await?;
         print_realm_state(global, "created", response.realm, &response.consistency_token)
     }
 }
@@ -105,7 +110,10 @@ impl Delete {
             context: self.why.request_context(),
             validate_only: false,
         };
-        let response = global.client()?.delete_realm(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .delete_realm(request, &global.call_options())
+            .await?;
         print_realm_state(global, "deleted", response.realm, &response.consistency_token)
     }
 }
@@ -126,7 +134,10 @@ impl Undelete {
             context: self.why.request_context(),
             validate_only: false,
         };
-        let response = global.client()?.undelete_realm(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .undelete_realm(request, &global.call_options())
+            .await?;
         print_realm_state(global, "in use", response.realm, &response.consistency_token)
     }
 }
@@ -182,7 +193,8 @@ fn print_realm_state(
     let purge = realm
         .purge_time
         .map(|time| format!("; its data is purged from {} on", time_text(time)));
-    let document = json!({ "realm": show::to_json(&realm), "consistency_token": consistency_token_text(token) });
+    let document =
+        json!({ "realm": show::to_json(&realm), "consistency_token": consistency_token_text(token) });
     let shown = output::print_result(global.output, &document, || {
         format!("{done}{}", purge.unwrap_or_default())
     });

@@ -48,7 +48,10 @@ impl Mirror {
             context: self.why.request_context(),
             validate_only: false,
         };
-        let response = global.client()?.set_mirror(request, &global.call_options()).await?;
+        let response = global
+            .client()?
+            .set_mirror(request, &global.call_options())
+            .await?;
         super::show::print_realm(global, response.realm, &response.consistency_token, false)
     }
 }

@@ -10,7 +10,7 @@ mod update;
 
 use clap::Subcommand;
 use holdfast_client::v1;
-use holdfast_wire::convert::realms::add_new_rule_paths;
+use holdfast_wire::convert::realms::add_paths_unknown_to_old_releases;
 
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
@@ -51,7 +51,10 @@ pub(crate) async fn fetch_realm(global: &Global) -> Result<v1::Realm, Failure> {
         name: global.realm_name(),
         consistency: None,
     };
-    let found = global.client()?.get_realm(request, &global.call_options()).await?;
+    let found = global
+        .client()?
+        .get_realm(request, &global.call_options())
+        .await?;
     Ok(found.realm.unwrap_or_default())
 }
 
@@ -77,8 +80,12 @@ pub(crate) async fn change_rules(
             context: why.request_context(),
             validate_only: false,
         };
-        add_new_rule_paths(request.realm.as_ref(), request.update_mask.as_mut());
-        match global.client()?.update_realm(request, &global.call_options()).await {
+        add_paths_unknown_to_old_releases(request.realm.as_ref(), request.update_mask.as_mut());
+        match global
+            .client()?
+            .update_realm(request, &global.call_options())
+            .await
+        {
             Err(error) if error.reason == "ETAG_MISMATCH" && attempt < UPDATE_ATTEMPTS_MAX => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),
         }

@@ -218,7 +218,9 @@ pub(crate) fn build_update(differences: &[RuleDifference]) -> Result<(v1::RealmC
                 config.passkey_counter_may_reset = there.as_bool().ok_or_else(wrong)?
             }
             "collections" | "share" | "caller_shares" | "purposes" => {
-                let encoded = config_with_only_rule(rule, there).ok_or_else(wrong)?.encode_to_vec();
+                let encoded = config_with_only_rule(rule, there)
+                    .ok_or_else(wrong)?
+                    .encode_to_vec();
                 config.merge(&encoded[..]).map_err(|_| wrong())?;
             }
             _ => continue,

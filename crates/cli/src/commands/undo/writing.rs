@@ -80,7 +80,10 @@ impl WriteArgs {
             0_u64,
         );
         let (mut ended, mut open) = (0, Vec::new());
-        while let Some(edits) = next_round().await.map_err(|error| self.failure_after_partial_undo(error))? {
+        while let Some(edits) = next_round()
+            .await
+            .map_err(|error| self.failure_after_partial_undo(error))?
+        {
             for edit in &edits {
                 let fields_before = fields;
                 for change in &edit.changes {

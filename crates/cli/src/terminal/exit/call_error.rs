@@ -13,7 +13,12 @@ impl From<ClientError> for Failure {
         // The client library reports an unknown outcome for any request ID passed to it, because an
         // earlier call may have used that ID. If this command has just generated the ID, there was
         // no earlier call, so the outcome is known.
-        if error.request_id.as_deref().is_some_and(sent::was_generated_by_this_process) && error.had_no_effect() {
+        if error
+            .request_id
+            .as_deref()
+            .is_some_and(sent::was_generated_by_this_process)
+            && error.had_no_effect()
+        {
             error.outcome = Outcome::NotApplied;
         }
         let clock = clock_skew_hint(&error);

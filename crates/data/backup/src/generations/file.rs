@@ -64,13 +64,20 @@ pub(super) fn encode(directory: &str, name: &str, value: &impl Serialize, keys: 
     format!("{json}\n{proofs}").into()
 }
 
-fn decode<T: DeserializeOwned>(directory: &str, name: &str, content: &[u8], keys: &Keys) -> GenerationFile<T> {
+fn decode<T: DeserializeOwned>(
+    directory: &str,
+    name: &str,
+    content: &[u8],
+    keys: &Keys,
+) -> GenerationFile<T> {
     let content = String::from_utf8_lossy(content);
     let mut lines = content.lines();
     let json = lines.next().unwrap_or_default();
     let value = match serde_json::from_str(json) {
         Ok(value) => value,
-        Err(error) => return GenerationFile::Untrusted(None, format!("{directory}/{name} cannot be read: {error}")),
+        Err(error) => {
+            return GenerationFile::Untrusted(None, format!("{directory}/{name} cannot be read: {error}"));
+        }
     };
     let text = mac_input(directory, name, json);
     let mut proofs = lines.filter_map(|line| blake3::Hash::from_hex(line).ok());
@@ -91,7 +98,9 @@ pub(super) async fn read<T: DeserializeOwned>(
     keys: &Keys,
 ) -> Result<GenerationFile<T>, BackupError> {
     match place.store.read(directory, name, None).await {
-        Ok(content) => Ok(content.map_or(GenerationFile::Absent, |content| decode(directory, name, &content, keys))),
+        Ok(content) => Ok(content.map_or(GenerationFile::Absent, |content| {
+            decode(directory, name, &content, keys)
+        })),
         Err(error) if error.is_outage() => Err(error),
         Err(error) => Ok(GenerationFile::Untrusted(None, error.to_string())),
     }

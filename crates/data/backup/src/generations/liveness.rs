@@ -57,7 +57,11 @@ impl Place {
         let first = store.create_if_absent(directory, "other", "1".into()).await;
         let found = store.read_with_write_time(directory, PROBE_FILE, None).await;
         // A bucket with a retention lock keeps the test files, which does no harm.
-        drop(store.delete(directory, &[PROBE_FILE.into(), "other".into()]).await);
+        drop(
+            store
+                .delete(directory, &[PROBE_FILE.into(), "other".into()])
+                .await,
+        );
         let lost = || BackupError::Invalid(format!("{} has lost a file that was just written", self.shown()));
         let (content, now) = found?.ok_or_else(lost)?;
         match (first, second) {

@@ -7,7 +7,7 @@ use holdfast_types::Millis;
 
 use super::choice::clusters_with_backups;
 use super::{Generations, Liveness, Role};
-use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, InitialRestrictionsRecord, time_text};
+use crate::{BackupError, InitialRestrictionsRecord, LogArchive, Manifest, Place, RefusalKind, time_text};
 
 /// The backups and log files of one cluster that are to be deleted.
 pub struct ClusterFileRemoval {
@@ -32,7 +32,9 @@ impl Generations {
         cluster_id: &str,
         even_if_last: bool,
     ) -> Result<ClusterFileRemoval, BackupError> {
-        if !place.knows(cluster_id).await? && !InitialRestrictionsRecord::new(place, cluster_id).exists().await? {
+        if !place.knows(cluster_id).await?
+            && !InitialRestrictionsRecord::new(place, cluster_id).exists().await?
+        {
             return Err(RefusalKind::Input.because(
                 format!("{} has nothing of cluster {cluster_id}", place.shown()),
                 "`holdfast backup list` shows the clusters",
@@ -46,7 +48,10 @@ impl Generations {
                     "cluster {cluster_id} may still run: it wrote to the backup location at {}",
                     time_text(life.written)
                 ),
-                format!("stop it, and wait for {} seconds", life.heartbeat_timeout().as_secs()),
+                format!(
+                    "stop it, and wait for {} seconds",
+                    life.heartbeat_timeout().as_secs()
+                ),
             ));
         }
         let archive = LogArchive::new(place, cluster_id);
@@ -58,7 +63,8 @@ impl Generations {
         }
         let log_files = archive.files().await?.len();
         if log_files > 0 && self.originals_of_copy(cluster_id).is_none() {
-            self.require_no_predecessor_backup(cluster_id, even_if_last).await?;
+            self.require_no_predecessor_backup(cluster_id, even_if_last)
+                .await?;
         }
         Ok(ClusterFileRemoval {
             place: place.clone(),
@@ -87,7 +93,10 @@ impl Generations {
                 .filter(|(old, _)| seen.insert(old.clone()))
             {
                 if let (None, Some(location)) = (self.fence_location(&old).await?, location)
-                    && let Some(why) = self.open_and_add_place(&location).await.filter(|_| !accepts_doubt)
+                    && let Some(why) = self
+                        .open_and_add_place(&location)
+                        .await
+                        .filter(|_| !accepts_doubt)
                 {
                     return Err(RefusalKind::State.because(
                         format!("the earlier cluster {old} may have backups that need this log: {why}"),

@@ -20,7 +20,7 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_types::{Millis, Stamp};
 
 use super::{
-    END_MARKER_FILE, EndMarker, Ledger, entry_stamp, missing_ranges, bootstrap_fingerprint, state_has_entry,
+    END_MARKER_FILE, EndMarker, Ledger, bootstrap_fingerprint, entry_stamp, missing_ranges, state_has_entry,
     state_read_error,
 };
 use crate::log_archive::{LogContent, LogFile};
@@ -211,7 +211,12 @@ impl Ledger {
     /// Appends the ledger entries that are in `view`, a state of this ledger's cluster, but that
     /// the cluster had not copied yet. The cluster that replaces it cannot do that if it uses
     /// another backup location.
-    pub async fn append_uncopied_entries(&self, view: &dyn View, log_clock: Millis, keys: &Keys) -> Result<(), BackupError> {
+    pub async fn append_uncopied_entries(
+        &self,
+        view: &dyn View,
+        log_clock: Millis,
+        keys: &Keys,
+    ) -> Result<(), BackupError> {
         let last = ledger::last(view).map_err(state_read_error)?;
         let Some(end) = self.read_end_marker().await?.filter(|end| end.last < last) else {
             return Ok(());
@@ -300,7 +305,7 @@ impl CopyRun<'_> {
     async fn append_missing_entries(&self, last: u64) -> Result<(), BackupError> {
         let before = match self.stored_end_marker().await {
             Ok(Some(before)) if before.last < last => before,
-            Err(error) if !error.affects_one_backup() => return Err(error),
+            Err(error) if !error.is_limited_to_one_backup() => return Err(error),
             // The ancestor's ledger is complete already. Or it is missing or unreadable, and a
             // restore that needs it will report the gap.
             _ => return Ok(()),
@@ -378,7 +383,7 @@ impl CopyRun<'_> {
                     FileIntegrity::Unreadable
                 })
             }
-            Err(error) if error.affects_one_backup() => Ok(FileIntegrity::Unreadable),
+            Err(error) if error.is_limited_to_one_backup() => Ok(FileIntegrity::Unreadable),
             Err(error) => Err(error),
         }
     }

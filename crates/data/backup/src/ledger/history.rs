@@ -73,7 +73,9 @@ impl LedgerHistory {
         // A restore by release 0.3.0 did not record which ledgers it inherited from.
         let has_sources =
             !of.seen.is_empty() && of.seen.iter().filter(|(_, last)| **last > 0).all(has_source);
-        self.has_seen_entry(of, number) || self.has_entry_in_own_past(of, number) || (number <= of.inherited && has_sources)
+        self.has_seen_entry(of, number)
+            || self.has_entry_in_own_past(of, number)
+            || (number <= of.inherited && has_sources)
     }
 
     /// Whether the entry `number` of the cluster `of` is part of this cluster's own past, as

@@ -12,7 +12,7 @@ use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Entry, Stages};
 use holdfast_types::{Erasure, Millis, Stamp};
 
-use super::reading::{LedgerCopies, LedgerReader, LedgerReadResult};
+use super::reading::{LedgerCopies, LedgerReadResult, LedgerReader};
 use super::{Ledger, LedgerHistory, bootstrap_fingerprint, state_read_error};
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};

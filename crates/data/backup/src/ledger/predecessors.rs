@@ -77,7 +77,9 @@ impl LedgerCursor {
                 continue;
             }
             let entries = match ledger.read(&file, keys).await {
-                Err(error) if error.fault().is_some() && !error.affects_one_backup() => return Err(error),
+                Err(error) if error.fault().is_some() && !error.is_limited_to_one_backup() => {
+                    return Err(error);
+                }
                 Ok(entries) if file.first <= self.harmless + 1 => entries,
                 _ => return Ok(true),
             };

@@ -11,8 +11,8 @@ use holdfast_storage::schema::realm;
 use holdfast_types::{Erasure, Millis, Stamp};
 
 use super::{
-    LEDGER_DIRECTORY_PREFIX, END_MARKER_FILE, EndMarker, ErasureLineage, Ledger, LedgerHistory, AvailableState, entry_stamp,
-    state_has_entry, state_read_error,
+    AvailableState, END_MARKER_FILE, EndMarker, ErasureLineage, LEDGER_DIRECTORY_PREFIX, Ledger,
+    LedgerHistory, entry_stamp, state_has_entry, state_read_error,
 };
 use crate::log_archive::LogFile;
 use crate::{BackupError, Keys, Place};
@@ -372,7 +372,9 @@ impl LedgerReader<'_> {
                 continue;
             }
             match ledger.read(file, self.keys).await {
-                Err(error) if error.fault().is_some() && !error.affects_one_backup() => return Err(error),
+                Err(error) if error.fault().is_some() && !error.is_limited_to_one_backup() => {
+                    return Err(error);
+                }
                 Err(_) if matches!(cause, Some(BackupError::Unencrypted(_))) => {}
                 // Do not report a gap yet, because an overlapping file may have the same entries.
                 Err(error) => cause = Some(error),

@@ -68,7 +68,9 @@ struct Clients {
 
 /// Opens `SCHEME://BUCKET/PREFIX`, without a connection.
 pub(super) fn open(url: &str, variables: &EnvironmentVariables) -> Result<Backend, String> {
-    let service = STORAGE_SERVICES.into_iter().find(|(scheme, ..)| url.starts_with(scheme));
+    let service = STORAGE_SERVICES
+        .into_iter()
+        .find(|(scheme, ..)| url.starts_with(scheme));
     let (scheme, prefix, connect) = service.ok_or(
         "it is neither a folder nor a bucket of the form s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX",
     )?;

@@ -33,7 +33,8 @@ pub(super) fn open(place: &str) -> Result<Backend, String> {
     let found = found.ok_or_else(|| format!("there is no folder {place}"))?;
     let failed = |why: String| format!("cannot open {place}: {why}");
     let path = fs::canonicalize(place).map_err(|error| failed(error.to_string()))?;
-    let client = LocalFileSystem::new_with_prefix(&path).map_err(|error| failed(describe_error_chain(&error)))?;
+    let client =
+        LocalFileSystem::new_with_prefix(&path).map_err(|error| failed(describe_error_chain(&error)))?;
     Ok(Backend {
         client: Arc::new(client.with_fsync(true).with_automatic_cleanup(true)),
         basic_client: None,
@@ -97,7 +98,11 @@ impl Folder {
     }
 
     /// See [`Store::delete_stale_partial_files`](super::Store::delete_stale_partial_files).
-    pub(super) async fn delete_stale_partial_files(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+    pub(super) async fn delete_stale_partial_files(
+        &self,
+        directory: &str,
+        age: Duration,
+    ) -> Result<(), StoreError> {
         let directory = self.path.join(directory);
         run_blocking(move || {
             let files = match fs::read_dir(&directory) {
@@ -122,7 +127,11 @@ impl Folder {
 }
 
 /// Gives a file of the expected kind the owner and read permissions of `model`.
-fn copy_owner_and_permissions(file: &File, is_expected: fn(&Metadata) -> bool, model: &Metadata) -> io::Result<()> {
+fn copy_owner_and_permissions(
+    file: &File,
+    is_expected: fn(&Metadata) -> bool,
+    model: &Metadata,
+) -> io::Result<()> {
     let found = file.metadata()?;
     if is_expected(&found) && (found.uid(), found.gid()) != (model.uid(), model.gid()) {
         // Only root can change a file's owner, and some mounts have no owners. In those cases, only

@@ -52,7 +52,11 @@ impl StorageMedium {
     }
 
     /// See [`Store::delete_stale_partial_files`](super::Store::delete_stale_partial_files).
-    pub(super) async fn delete_stale_partial_files(&self, directory: &str, age: Duration) -> Result<(), StoreError> {
+    pub(super) async fn delete_stale_partial_files(
+        &self,
+        directory: &str,
+        age: Duration,
+    ) -> Result<(), StoreError> {
         match self {
             StorageMedium::Folder(folder) => folder.delete_stale_partial_files(directory, age).await,
             StorageMedium::Bucket(_) => Ok(()),

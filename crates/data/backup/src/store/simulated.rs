@@ -43,7 +43,11 @@ impl StorageMedium {
         Ok(())
     }
 
-    pub(super) async fn delete_stale_partial_files(&self, _directory: &str, _age: Duration) -> Result<(), StoreError> {
+    pub(super) async fn delete_stale_partial_files(
+        &self,
+        _directory: &str,
+        _age: Duration,
+    ) -> Result<(), StoreError> {
         Ok(())
     }
 

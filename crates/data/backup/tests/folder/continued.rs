@@ -111,7 +111,7 @@ async fn restore_until_cut(
     let note = |step| {
         steps.push(step);
         if is_cut(&steps) {
-            disk.crash_keeping(disk.last());
+            disk.crash_keeping_up_to(disk.last());
         }
     };
     let engine = Arc::new(disk.open().unwrap());

@@ -33,7 +33,7 @@ async fn files_are_compressed_once_no_node_of_release_0_2_0_can_share_the_place(
         assert_eq!(manifest.shards[0].files[0].nonce.is_some(), format == 2);
         restore_bytes(&place, &manifest, Some(&key)).await.unwrap();
 
-        let format = Format::at_level(feature_level);
+        let format = Format::for_feature_level(feature_level);
         archive.write(&file, &content, format, Some(&key)).await.unwrap();
         let stored = fs::metadata(directory.path().join("log-1").join(file.name())).unwrap();
         assert!(sizes.contains(&stored.len()), "{}", stored.len());

@@ -73,7 +73,12 @@ impl AccountDraft {
     }
 
     /// Adds the value of a field with a known meaning.
-    pub(super) fn add_value_with_meaning(&mut self, meaning: &FieldMeaning, name: &str, value: Value) -> Result<(), String> {
+    pub(super) fn add_value_with_meaning(
+        &mut self,
+        meaning: &FieldMeaning,
+        name: &str,
+        value: Value,
+    ) -> Result<(), String> {
         let text = fields::value_text(&value);
         match meaning {
             FieldMeaning::LoginBlock(bar) => self.add_login_block(bar, name, text.trim())?,

@@ -152,7 +152,10 @@ mod tests {
     #[test]
     fn every_pattern_is_for_a_field() {
         for (field, _) in COMPILED_PATTERNS.iter() {
-            assert!(FieldMeaning::parse(&field.replace("$1", "digits")).is_ok(), "{field}");
+            assert!(
+                FieldMeaning::parse(&field.replace("$1", "digits")).is_ok(),
+                "{field}"
+            );
         }
     }
 

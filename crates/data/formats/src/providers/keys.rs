@@ -51,7 +51,8 @@ impl RowCountsByJsonKey {
                 .get(&key.to_lowercase())
                 .is_some_and(|(rows, _)| *rows >= ROWS_FOR_COMMON_KEY_MIN)
         };
-        let is_shown = |key: &str| is_known_field_name(key) || (is_common(key) && !suspect::looks_like_token(key));
+        let is_shown =
+            |key: &str| is_known_field_name(key) || (is_common(key) && !suspect::looks_like_token(key));
         nested_keys(path, start)
             .find(|(_, key)| !is_shown(key))
             .map(|(outer, _)| outer)

@@ -161,7 +161,10 @@ impl TableLayout {
 
     /// Like [`TableLayout::convert_cells`], for JSON or SQL values, which need no check for
     /// spreadsheet damage.
-    pub(super) fn convert_values(&self, values: Vec<Value>) -> Result<(AccountJson, ExtraRecordData), String> {
+    pub(super) fn convert_values(
+        &self,
+        values: Vec<Value>,
+    ) -> Result<(AccountJson, ExtraRecordData), String> {
         if values.len() != self.names.len() {
             return Err(format!(
                 "the row has {} values for {} columns",
@@ -219,14 +222,21 @@ impl TableLayout {
                 Column::Restrictions.set(&mut draft.account, cell::parse_list(text)?.join(" "))?;
             }
             // A fixed-width column is padded with spaces.
-            hash @ FieldMeaning::Password("hash") => draft.add_value_with_meaning(hash, &self.names[at], text.trim().into())?,
+            hash @ FieldMeaning::Password("hash") => {
+                draft.add_value_with_meaning(hash, &self.names[at], text.trim().into())?
+            }
             FieldMeaning::Field(Column::Identifiers(kind)) => add_identifiers(draft, kind, text, false)?,
             FieldMeaning::VerifiedList(kind) => add_identifiers(draft, kind, text, true)?,
             FieldMeaning::Field(Column::Locale) => draft.set_locale(text.to_owned()),
             FieldMeaning::Field(Column::TimeZone) => draft.set_time_zone(text.to_owned()),
-            FieldMeaning::Field(Column::Time("create_time")) => draft.set_create_time(Some(Value::from(text))),
+            FieldMeaning::Field(Column::Time("create_time")) => {
+                draft.set_create_time(Some(Value::from(text)))
+            }
             FieldMeaning::Field(Column::RestrictionEnds) => {
-                restriction_ends::apply_expiry_times(&mut draft.account.restrictions, &cell::parse_list(text)?)?;
+                restriction_ends::apply_expiry_times(
+                    &mut draft.account.restrictions,
+                    &cell::parse_list(text)?,
+                )?;
             }
             meaning => draft.add_value_with_meaning(meaning, &self.names[at], values[at].take())?,
         }
@@ -260,7 +270,9 @@ fn clean_cell(
     let content = match meaning {
         FieldMeaning::Field(column) => column.content_kind(),
         FieldMeaning::Unknown(_) => ContentKind::Text,
-        FieldMeaning::LoginBlock(_) | FieldMeaning::FactorStatus | FieldMeaning::VerifiedList(_) => ContentKind::Other,
+        FieldMeaning::LoginBlock(_) | FieldMeaning::FactorStatus | FieldMeaning::VerifiedList(_) => {
+            ContentKind::Other
+        }
         // All other columns hold secrets. Skip the checks for spreadsheet damage, because their
         // errors would contain the value.
         _ if cell::is_null(&text) || NULL_PLACEHOLDERS.contains(&text.as_str()) => return Ok(String::new()),

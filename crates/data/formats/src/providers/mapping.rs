@@ -231,7 +231,8 @@ impl Mapping {
         let has = |wanted: &str| names.iter().any(|name| name == wanted);
         let mut meanings: Vec<FieldMeaning> = Vec::with_capacity(names.len());
         for name in names {
-            let of_program = program.and_then(|program| FieldMeaning::parse(program.field_for_column(name)?).ok());
+            let of_program =
+                program.and_then(|program| FieldMeaning::parse(program.field_for_column(name)?).ok());
             let of_view = self
                 .is_view
                 .then(|| guess::meaning_from_view_column(name))
@@ -244,7 +245,8 @@ impl Mapping {
             // another column blocks.
             let is_free = |guessed: &FieldMeaning| {
                 let displaces = |(given, _): &(FieldMeaning, String)| {
-                    given.collides_with(guessed) || (matches!(given, FieldMeaning::Field(_)) && given == guessed)
+                    given.collides_with(guessed)
+                        || (matches!(given, FieldMeaning::Field(_)) && given == guessed)
                 };
                 !self.given.iter().any(displaces)
                     && !meanings.iter().any(|other| other.collides_with(guessed))
@@ -283,7 +285,9 @@ impl Mapping {
         let is_free = |name: &String| {
             let mut all = others.iter().chain(self.given.iter().map(|(meaning, _)| meaning));
             !all.any(|other| match other {
-                FieldMeaning::Unknown(other) | FieldMeaning::Field(Column::Attribute(other, _)) => other == name,
+                FieldMeaning::Unknown(other) | FieldMeaning::Field(Column::Attribute(other, _)) => {
+                    other == name
+                }
                 _ => false,
             })
         };
@@ -327,7 +331,11 @@ mod tests {
     fn column_meanings(mapping: &Mapping, names: &str) -> String {
         let names: Vec<String> = names.split(',').map(str::to_owned).collect();
         let meanings = mapping.meanings(&names, None);
-        meanings.iter().map(FieldMeaning::name).collect::<Vec<_>>().join(",")
+        meanings
+            .iter()
+            .map(FieldMeaning::name)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     fn mapping(pairs: &[(&str, &str)]) -> Result<Mapping, String> {

@@ -94,7 +94,8 @@ impl FieldStats {
         // will also apply to future rows.
         let suspicion = suspect::classify_name(name).filter(|_| matches!(meaning, FieldMeaning::Unknown(_)));
         let ambiguity = suspicion.filter(|suspicion| *suspicion != SuspectedContent::Secret);
-        let has_others = name.ends_with(CATCH_ALL_COLUMN_SUFFIX) && matches!(meaning, FieldMeaning::Unknown(_));
+        let has_others =
+            name.ends_with(CATCH_ALL_COLUMN_SUFFIX) && matches!(meaning, FieldMeaning::Unknown(_));
         FieldStats {
             found_in: None,
             name: name.to_owned(),
@@ -145,7 +146,9 @@ impl MappingStats {
                 continue;
             };
             match suspicion {
-                SuspectedContent::Secret | SuspectedContent::Password if entry.name == *field => entry.is_secret = true,
+                SuspectedContent::Secret | SuspectedContent::Password if entry.name == *field => {
+                    entry.is_secret = true
+                }
                 _ => drop(
                     entry
                         .ambiguity
@@ -307,7 +310,10 @@ impl MappingStats {
             };
         }
         text += "\n[columns]\n";
-        for (entry, ambiguity) in self.mapping_file_entries().filter(|(entry, _)| !entry.name.is_empty()) {
+        for (entry, ambiguity) in self
+            .mapping_file_entries()
+            .filter(|(entry, _)| !entry.name.is_empty())
+        {
             let guess = entry.meaning.name();
             let (why, meaning) = match ambiguity {
                 Some(ambiguity) => (

@@ -75,7 +75,9 @@ impl FieldMeaning {
             "verified_emails" => FieldMeaning::VerifiedList("email"),
             "verified_phones" => FieldMeaning::VerifiedList("phone"),
             _ => FieldMeaning::Field(Column::parse_exact(field).map_err(|_| {
-                format!("this is no meaning; the meanings are {COLUMN_NAMES}; and also {MAP_OPTION_ONLY_FIELDS}")
+                format!(
+                    "this is no meaning; the meanings are {COLUMN_NAMES}; and also {MAP_OPTION_ONLY_FIELDS}"
+                )
             })?),
         })
     }
@@ -104,12 +106,18 @@ impl FieldMeaning {
     /// `other`.
     pub(super) fn collides_with(&self, other: &FieldMeaning) -> bool {
         match (self, other) {
-            (FieldMeaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => false,
+            (FieldMeaning::Field(Column::Identifier(..) | Column::Identifiers(_) | Column::Nameless), _) => {
+                false
+            }
             // Two columns for the same attribute collide even if their types differ.
             (FieldMeaning::Field(one), FieldMeaning::Field(other)) => one.field() == other.field(),
-            (FieldMeaning::Password(_) | FieldMeaning::Totp(_) | FieldMeaning::RecoveryCodes | FieldMeaning::LastLogin, _) => {
-                self == other
-            }
+            (
+                FieldMeaning::Password(_)
+                | FieldMeaning::Totp(_)
+                | FieldMeaning::RecoveryCodes
+                | FieldMeaning::LastLogin,
+                _,
+            ) => self == other,
             _ => false,
         }
     }
@@ -118,7 +126,10 @@ impl FieldMeaning {
     pub(super) fn is_security_relevant(&self) -> bool {
         match self {
             FieldMeaning::Field(column) => matches!(column, Column::State | Column::Restrictions),
-            FieldMeaning::Unknown(_) | FieldMeaning::Ignore | FieldMeaning::VerifiedList(_) | FieldMeaning::LastLogin => false,
+            FieldMeaning::Unknown(_)
+            | FieldMeaning::Ignore
+            | FieldMeaning::VerifiedList(_)
+            | FieldMeaning::LastLogin => false,
             _ => true,
         }
     }

@@ -319,7 +319,9 @@ mod tests {
 
     /// The account as JSON, and a list of the fields that were left out, the kinds of the
     /// credentials, the lost ones and the doubts.
-    pub(super) fn describe_result((mut account, mut rest): (AccountJson, ExtraRecordData)) -> (Value, Vec<String>) {
+    pub(super) fn describe_result(
+        (mut account, mut rest): (AccountJson, ExtraRecordData),
+    ) -> (Value, Vec<String>) {
         rest.store_create_time(&mut account, ServerFields::State);
         let left_out = rest.remarks.iter().filter(|one| one.example.is_some());
         let mut besides: Vec<String> = left_out.map(|one| one.field.clone()).collect();

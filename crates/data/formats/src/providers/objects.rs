@@ -20,7 +20,8 @@ use super::{fields, names};
 use crate::json::AccountJson;
 
 /// The hint for a file whose only object is not a user, but contains the users.
-pub(crate) const USERS_IN_OPTION_HINT: &str = "if the users are in a list inside it, name that with --users-in";
+pub(crate) const USERS_IN_OPTION_HINT: &str =
+    "if the users are in a list inside it, name that with --users-in";
 
 /// The JSON paths in a file's objects, treated as columns, with their meanings.
 #[derive(Debug)]
@@ -84,7 +85,10 @@ impl JsonPaths {
         let mut shown = BTreeMap::new();
         for (path, start, has_value) in self.all.values() {
             let outer = self.keys.path_before_possibly_secret_key(path, *start);
-            let path = outer.map_or_else(|| path.clone(), |outer| format!("{outer}{CATCH_ALL_COLUMN_SUFFIX}"));
+            let path = outer.map_or_else(
+                || path.clone(),
+                |outer| format!("{outer}{CATCH_ALL_COLUMN_SUFFIX}"),
+            );
             shown.entry(path.to_lowercase()).or_insert((path, false)).1 |= *has_value;
         }
         shown.into_values().collect()
@@ -197,7 +201,9 @@ impl JsonLayout {
 
     fn flatten_into(&self, row: &mut FlattenedObject, path: String, value: Value, mut is_ignored: bool) {
         let value = unwrap_mongo_value(value);
-        let others = value.is_object().then(|| format!("{path}{CATCH_ALL_COLUMN_SUFFIX}"));
+        let others = value
+            .is_object()
+            .then(|| format!("{path}{CATCH_ALL_COLUMN_SUFFIX}"));
         let others = others.filter(|others| self.columns.contains_key(&others.to_lowercase()));
         let has_paths = match &value {
             _ if others.is_some() => true,
@@ -261,7 +267,8 @@ impl JsonLayout {
         let choice = |(key, value): (&String, &Value)| Some(format!("{key}={}", fields::scalar_text(value)?));
         let chosen = entry.as_object()?.iter().filter_map(choice).find(is_named);
         // Keep the index if the mapping names this entry by its index and not by its sign-in type.
-        let guessed = || entra_identity_label(entry).filter(|label| is_named(label) || !is_named(&at.to_string()));
+        let guessed =
+            || entra_identity_label(entry).filter(|label| is_named(label) || !is_named(&at.to_string()));
         chosen.or_else(|| known_identity_provider(entry)).or_else(guessed)
     }
 }

@@ -124,7 +124,9 @@ impl FieldNameHints {
         let guessed = guess::meaning_from_name(last).filter(|guessed| match guessed {
             // Deep inside metadata, `enabled` and `status` are not about the account:
             // `settings.mail.enabled`.
-            FieldMeaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => name.matches('.').count() < 2,
+            FieldMeaning::LoginBlock(LoginBlock::Active | LoginBlock::Status) => {
+                name.matches('.').count() < 2
+            }
             _ => true,
         });
         FieldNameHints {
@@ -254,8 +256,10 @@ pub(super) fn classify_name(name: &str) -> Option<SuspectedContent> {
 
 /// Whether the keys of an object with this name may be secrets, as in a set of recovery codes.
 pub(super) fn may_have_secret_keys(name: &str) -> bool {
-    matches!(classify_name(name), Some(SuspectedContent::Secret | SuspectedContent::Factor))
-        || FieldNameHints::cached(name).guessed == Some(FieldMeaning::RecoveryCodes)
+    matches!(
+        classify_name(name),
+        Some(SuspectedContent::Secret | SuspectedContent::Factor)
+    ) || FieldNameHints::cached(name).guessed == Some(FieldMeaning::RecoveryCodes)
 }
 
 /// Whether a field with this name contains a secret. Longer names such as `old_password` count too.
@@ -376,7 +380,10 @@ impl AmbiguousField {
                     map("active:VALUE,VALUE")
                 ),
             ),
-            SuspectedContent::Totp | SuspectedContent::TotpLikeValue | SuspectedContent::RecoveryCodes | SuspectedContent::Factor => (
+            SuspectedContent::Totp
+            | SuspectedContent::TotpLikeValue
+            | SuspectedContent::RecoveryCodes
+            | SuspectedContent::Factor => (
                 "may be a second factor",
                 format!(
                     "{} if it is an authenticator app's secret, {} if it shows that the user has one",

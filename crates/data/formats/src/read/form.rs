@@ -44,7 +44,9 @@ impl TableColumns {
         match origin {
             Origin::Holdfast => Header::parse(line).map(TableColumns::Accounts),
             Origin::Json(_) => None,
-            Origin::Table(mapping) => ForeignTable::parse_mapped_header(line, mapping).map(TableColumns::Users),
+            Origin::Table(mapping) => {
+                ForeignTable::parse_mapped_header(line, mapping).map(TableColumns::Users)
+            }
             Origin::Service(service, mapping) => {
                 ForeignTable::parse_service_header(line, *service, mapping).map(TableColumns::Users)
             }

@@ -15,8 +15,8 @@ use super::users;
 use crate::Error;
 use crate::json::{self, AccountJson};
 use crate::providers::{
-    self, ColumnMeanings, ExtraRecordData, JsonLayout, JsonPaths, TableLayout, MAPPED_COLUMNS_MAX, Mapping,
-    MappingStats, Origin, Service, USERS_IN_OPTION_HINT,
+    self, ColumnMeanings, ExtraRecordData, JsonLayout, JsonPaths, MAPPED_COLUMNS_MAX, Mapping, MappingStats,
+    Origin, Service, TableLayout, USERS_IN_OPTION_HINT,
 };
 use crate::text::encoding::{NamedEncoding, TextReader};
 use crate::text::split::{CsvRowSplitter, LineCounter, LineSplitter, RecordBytes, read_record};
@@ -66,7 +66,11 @@ impl Records {
 
     /// Opens a file that `origin` has written. If that is a service such as Auth0, waits for the
     /// first user, and refuses the file if its fields show that another program wrote it.
-    pub fn open_with_origin(path: &Path, encoding: Option<NamedEncoding>, origin: Origin) -> Result<Self, Error> {
+    pub fn open_with_origin(
+        path: &Path,
+        encoding: Option<NamedEncoding>,
+        origin: Origin,
+    ) -> Result<Self, Error> {
         let (name, input) = open(path)?;
         Self::from_reader(name, input, encoding, origin)
     }

@@ -8,12 +8,12 @@ use serde_json::{Map, Value};
 
 use super::embedded_rows::check_no_embedded_rows;
 use super::table::{
-    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_column_count, skip_or_check_row, detect_header, id_from_cells,
+    COLUMNS_MAX, TRUNCATED_ROW_MESSAGE, check_column_count, detect_header, id_from_cells, skip_or_check_row,
     split_cells, unnamed_column_error,
 };
 use crate::Error;
 use crate::json::AccountJson;
-use crate::providers::{self, ExtraRecordData, TableLayout, Mapping, Service, firebase};
+use crate::providers::{self, ExtraRecordData, Mapping, Service, TableLayout, firebase};
 use crate::table::cell;
 use crate::text::split::check_quotes;
 
@@ -145,9 +145,12 @@ impl ForeignTable {
         if let Err(why) = check_no_embedded_rows(row, line, &cells, self.separator, self.names.len()) {
             return Some(Err(why));
         }
-        let checked = skip_or_check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
+        let checked =
+            skip_or_check_row(&cells, &self.names)?.and_then(|()| self.check_cells(&cells, is_ended));
         Some(checked.and_then(|()| match &self.reader {
-            RowConverter::Service(service) => service.check_and_convert_user(self.to_fields(cells)?, &self.mapping),
+            RowConverter::Service(service) => {
+                service.check_and_convert_user(self.to_fields(cells)?, &self.mapping)
+            }
             RowConverter::Layout(layout) => layout.convert_cells(cells),
         }))
     }

@@ -12,7 +12,10 @@ pub(crate) fn format_expiry_times(restrictions: &[v1::Restriction]) -> Vec<Strin
 }
 
 /// Sets the expiry times of `restrictions` from the column's `code=time` entries.
-pub(crate) fn apply_expiry_times(restrictions: &mut [RestrictionJson], items: &[String]) -> Result<(), String> {
+pub(crate) fn apply_expiry_times(
+    restrictions: &mut [RestrictionJson],
+    items: &[String],
+) -> Result<(), String> {
     for item in items {
         let (code, end) = item.split_once('=').ok_or_else(|| {
             format!("`{item}` is not a restriction with its end, such as fraud=2026-01-31T12:00:00Z")

@@ -109,7 +109,11 @@ mod tests {
                 .add(b"nobody@example.org", &format!("n{user}"))
                 .unwrap();
         }
-        let pairs: Vec<String> = collisions.colliding_user_pairs().unwrap().map(Result::unwrap).collect();
+        let pairs: Vec<String> = collisions
+            .colliding_user_pairs()
+            .unwrap()
+            .map(Result::unwrap)
+            .collect();
         assert_eq!(pairs.len(), 1 + 99);
         assert!(pairs.contains(&"0 1000".to_owned()));
     }

@@ -275,7 +275,10 @@ impl<'s> ViewQueries<'s> {
         } else if let Some(values) = source.get("joinaliasvars").or(source.get("groupexprs")) {
             match values.item(number)? {
                 both if both.word == "COALESCEEXPR" && source.get("joinaliasvars").is_some() => {
-                    union_of_origins(both.list("args").map(|one| self.origins_of_expression(scope, None, one)))
+                    union_of_origins(
+                        both.list("args")
+                            .map(|one| self.origins_of_expression(scope, None, one)),
+                    )
                 }
                 value => self.origins_of_expression(scope, None, value),
             }
@@ -296,14 +299,21 @@ impl<'s> ViewQueries<'s> {
         } else {
             let relation = source.number("relid")?;
             match self.views.contains_key(&relation) {
-                true => union_of_origins([read(None), self.origins_of_view_column(relation, number)].into_iter()),
+                true => {
+                    union_of_origins([read(None), self.origins_of_view_column(relation, number)].into_iter())
+                }
                 false => read(Some((relation, number))),
             }
         }
     }
 
     /// The origins of a column of `query`, which is a part of `scope`.
-    fn origins_of_output_column(&mut self, scope: &Scope<'s>, query: &'s NodeTree<'s>, number: u32) -> ColumnOrigins {
+    fn origins_of_output_column(
+        &mut self,
+        scope: &Scope<'s>,
+        query: &'s NodeTree<'s>,
+        number: u32,
+    ) -> ColumnOrigins {
         let mut open = self.open.iter();
         if open.any(|(other, at)| std::ptr::eq(*other, query) && *at == number) {
             return Some(BTreeSet::new());

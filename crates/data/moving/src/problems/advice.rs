@@ -26,7 +26,9 @@ pub(super) fn advice(kind: &str, paths: &[String], is_switched: bool) -> String 
         KIND_PURGED => "delete the row",
         KIND_STRAY_ID => "correct the column in [tables] and verify",
         KIND_VANISHED => "fix the view, raise deletions_per_minute_max",
-        KIND_UNREADABLE if is_switched => "fix the row, the view or the mapping and run `holdfast move settle`",
+        KIND_UNREADABLE if is_switched => {
+            "fix the row, the view or the mapping and run `holdfast move settle`"
+        }
         _ => "fix the row, the view or the mapping",
     };
     format!("{fix}, {ACCEPT_ADVICE}")

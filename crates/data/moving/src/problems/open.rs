@@ -7,7 +7,10 @@ use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
-use super::{KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql, STALE_ROW_WARNING, retry_collisions};
+use super::{
+    KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql, STALE_ROW_WARNING,
+    retry_collisions,
+};
 use crate::{POLL_INTERVAL, RetryableResult, refusal};
 
 /// The most problems that a report lists. The table `holdfast_move.problems` has all of them.
@@ -51,8 +54,9 @@ impl OpenProblems {
         let is_merged = ProblemColumnsSql::detect(db)
             .await?
             .has_cause_sql(ProblemCause::Merged);
-        let condition =
-            format!("NOT accepted AND (kind = '{KIND_DIFFERS}' OR try_time = {NEVER_RETRY_TIME_SQL} OR {is_merged})");
+        let condition = format!(
+            "NOT accepted AND (kind = '{KIND_DIFFERS}' OR try_time = {NEVER_RETRY_TIME_SQL} OR {is_merged})"
+        );
         OpenProblems::select(db, &condition, &[]).await
     }
 

@@ -145,8 +145,14 @@ impl Session<'_> {
                     all.changes.extend(message.changes);
                     (all.cursor, all.complete_time) = (message.cursor, message.complete_time);
                 }
-                Box::pin(self.commit_changes_to_source(&mut put_back, &mut comparer, &state, all, acknowledger))
-                    .await?;
+                Box::pin(self.commit_changes_to_source(
+                    &mut put_back,
+                    &mut comparer,
+                    &state,
+                    all,
+                    acknowledger,
+                ))
+                .await?;
             }
         }
     }

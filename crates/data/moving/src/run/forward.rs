@@ -49,7 +49,8 @@ impl Session<'_> {
         deletions: &mut RecentDeletions,
     ) -> RetryableResult<()> {
         self.store_conversion_id().await?;
-        self.require_cluster_not_rewound(&State::read(self.db).await?).await?;
+        self.require_cluster_not_rewound(&State::read(self.db).await?)
+            .await?;
         let mut forward = ForwardReplicator {
             session: self,
             writer: Importer::new(self.migration, Some(generation)),

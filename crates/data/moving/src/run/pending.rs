@@ -55,7 +55,9 @@ impl Session<'_> {
         if differing.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let kept = self.accepted_or_uncopied_problems(&Vec::from_iter(differing.keys())).await?;
+        let kept = self
+            .accepted_or_uncopied_problems(&Vec::from_iter(differing.keys()))
+            .await?;
         // Skip new differences that the setting `accept` covers. Millions of users may have them,
         // and each would cost a read of the account's history.
         let accept = &self.migration.settings.accept;
@@ -63,7 +65,10 @@ impl Session<'_> {
             .retain(|id, paths| kept.contains_key(id) || paths.iter().any(|path| !accept.contains(path)));
         let histories =
             stream::iter(differing.keys()).map(|id| Box::pin(self.unreplicated_changes(id, complete_time)));
-        let all: Vec<UnreplicatedChanges> = histories.buffered(CONCURRENT_HISTORY_READS_MAX).try_collect().await?;
+        let all: Vec<UnreplicatedChanges> = histories
+            .buffered(CONCURRENT_HISTORY_READS_MAX)
+            .try_collect()
+            .await?;
         let mut lagging = BTreeSet::new();
         for ((id, mut paths), pending) in differing.into_iter().zip(all) {
             if !paths.iter().any(|path| pending.affects(path)) {
@@ -110,7 +115,11 @@ impl Session<'_> {
             .collect())
     }
 
-    async fn unreplicated_changes(&self, id: &str, complete_time: Timestamp) -> RetryableResult<UnreplicatedChanges> {
+    async fn unreplicated_changes(
+        &self,
+        id: &str,
+        complete_time: Timestamp,
+    ) -> RetryableResult<UnreplicatedChanges> {
         let migration = self.migration;
         let mut request = v1::ListAccountChangesRequest {
             name: format!("{}/accounts/{id}", migration.realm),

@@ -69,7 +69,8 @@ impl Session<'_> {
         state: &State,
         last: Option<LastReplicatedChange>,
     ) -> RetryableResult<()> {
-        if let Some(LastReplicatedChange { name, revision, time }) = last.filter(|_| state.witness.is_some()) {
+        if let Some(LastReplicatedChange { name, revision, time }) = last.filter(|_| state.witness.is_some())
+        {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
                 .execute(sql, &[&format!("{name} {revision} {time} ")])
@@ -171,7 +172,11 @@ impl Session<'_> {
     }
 
     /// The first change of a stream that is later than `time`, if there is one yet.
-    async fn first_change_after(&self, start: Start, time: Timestamp) -> RetryableResult<Option<LastReplicatedChange>> {
+    async fn first_change_after(
+        &self,
+        start: Start,
+        time: Timestamp,
+    ) -> RetryableResult<Option<LastReplicatedChange>> {
         let end = self.migration.end_of_feed().await?.cursor;
         let mut watch = self.migration.watch_from(Some(start)).await?;
         let is_later = |at: Timestamp| (at.seconds, at.nanos) > (time.seconds, time.nanos);

@@ -9,7 +9,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Restriction};
 
 use super::restrictions::RestrictionDiff;
-use super::{AccountHistory, Action, MergeGroupState, MergeGroup, SharedRealm};
+use super::{AccountHistory, Action, MergeGroup, MergeGroupState, SharedRealm};
 
 impl AccountHistory {
     /// The restrictions that the account may have had right after the successor cluster was

@@ -50,7 +50,11 @@ impl MergeGroup {
 
     /// The step that removed an identifier from an account of this group, unless one of the
     /// `holders` got the identifier back. Steps that the operator has not spared take precedence.
-    pub(crate) fn identifier_removal_step(&self, claim: &ClaimRowKey, holders: &[AccountId]) -> Option<&Step> {
+    pub(crate) fn identifier_removal_step(
+        &self,
+        claim: &ClaimRowKey,
+        holders: &[AccountId],
+    ) -> Option<&Step> {
         let last = |with_spared: bool| {
             let all = self
                 .0

@@ -357,7 +357,9 @@ impl AccountHistory {
         };
         // Ignore a deleted row that revokes nothing: either a realm's purge deleted it, or a
         // successor cluster repeated a merge that the restored state already has.
-        if row.is_empty() && (writes.events.is_empty() || self.is_merge_already_in_restored_state(realm, id, writes)?) {
+        if row.is_empty()
+            && (writes.events.is_empty() || self.is_merge_already_in_restored_state(realm, id, writes)?)
+        {
             return Ok(());
         }
         self.note_credentials_unknown_to_successor(realm, id)?;

@@ -122,7 +122,8 @@ impl RestrictionDiff<'_> {
         authors: Vec<Author>,
     ) -> Result<(), EngineError> {
         let mut replaced = self.old.iter().filter(|one| one.code == new.code);
-        let is_shorter = replaced.any(|one| !has_restriction_at_least_as_long(&self.account.restrictions, one));
+        let is_shorter =
+            replaced.any(|one| !has_restriction_at_least_as_long(&self.account.restrictions, one));
         self.add_step(&new.code, Some(new), is_shorter, authors)
     }
 

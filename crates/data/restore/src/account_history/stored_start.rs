@@ -56,7 +56,11 @@ impl AccountHistory {
 
     /// Adds an entry from the initial restrictions record of the successor whose log has the number
     /// `log`. The records of earlier successors must be added first.
-    pub(crate) fn load_initial_restrictions_entry(&mut self, log: usize, json: &[u8]) -> Result<(), EngineError> {
+    pub(crate) fn load_initial_restrictions_entry(
+        &mut self,
+        log: usize,
+        json: &[u8],
+    ) -> Result<(), EngineError> {
         let (key, restrictions) = match serde_json::from_slice(json).map_err(damaged_row_error)? {
             StartEntry::Account { key, restrictions } => (key, restrictions),
             StartEntry::OpenEnd { open_end } => {

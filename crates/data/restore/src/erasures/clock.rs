@@ -27,7 +27,10 @@ impl ErasureReplay<'_> {
     /// Undoes an unconfirmed forward jump of the log clock that has moved the state into the
     /// future. Otherwise the new cluster would set its clock back only to the present, which would
     /// revive sessions that have expired since.
-    pub(super) async fn undo_unconfirmed_clock_jump(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
+    pub(super) async fn undo_unconfirmed_clock_jump(
+        &self,
+        state: &mut AmendableState,
+    ) -> Result<(), ReplayFailure> {
         let (own, mut record) = (state.state().stamp, schema::clock::read(&*state.view())?);
         let (by_ms, since) = (record.value.unconfirmed_ms, Stamp(record.value.since_stamp));
         let time = own.millis().minus(by_ms);

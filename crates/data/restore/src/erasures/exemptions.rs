@@ -13,7 +13,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountState, Deletion, Erasure, RealmNumber};
 
-use super::final_states::{FinalErasureStates, ErasureSubject, resource_name};
+use super::final_states::{ErasureSubject, FinalErasureStates, resource_name};
 use super::losses::has_personal_data;
 use super::unpurged_realms;
 
@@ -53,7 +53,9 @@ impl ErasureStatesBeforeSparing {
             let after = FinalErasureStates::read(rows.stored(), rows.realm(), amended, Vec::new())?;
             let still = erased_subjects(&after);
             for (subject, is_purged) in erased_subjects(&before) {
-                let person = subject.as_ref().map(|one| after.final_merge_survivor(one).clone());
+                let person = subject
+                    .as_ref()
+                    .map(|one| after.final_merge_survivor(one).clone());
                 if still.get(&subject) >= Some(&is_purged) || !has_personal_data(&rows, &after, &person)? {
                     continue;
                 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::Reinstatement;
+use holdfast_accounts::ChangesToReapply;
 use holdfast_backup::{LaterErasures, LedgerHistory};
 use holdfast_markers::planted;
 use holdfast_storage::engine::{EngineError, View};
@@ -43,7 +43,7 @@ pub(super) fn parse_subjects(realm: &Realm, names: &BTreeSet<String>) -> Vec<Era
 pub(super) struct FinalErasureState {
     /// When the account or realm was purged.
     pub(super) purged: Option<Millis>,
-    pub(super) change: Reinstatement,
+    pub(super) change: ChangesToReapply,
     /// Whether a retention rule requested the deletion.
     pub(super) is_by_rule: bool,
     pub(super) is_spared: bool,
@@ -150,7 +150,9 @@ impl FinalErasureStates {
             .filter_map(|entry| subject_of(&entry.erasure))
             .chain(others);
         let mut final_states = FinalErasureStates {
-            all: subjects.map(|subject| (subject, FinalErasureState::default())).collect(),
+            all: subjects
+                .map(|subject| (subject, FinalErasureState::default()))
+                .collect(),
             ..FinalErasureStates::default()
         };
         if new.is_empty() && final_states.all.is_empty() {
@@ -235,10 +237,17 @@ impl FinalErasureStates {
             Erasure::Deleted { .. } | Erasure::Undeleted(_) | Erasure::Spared(_)
         );
         covered.retain(|part| {
-            self.merges.disputed.contains(part) && !(is_about_deletion && self.is_erased_directly(part, account))
+            self.merges.disputed.contains(part)
+                && !(is_about_deletion && self.is_erased_directly(part, account))
         });
         match &entry.erasure {
-            Erasure::Held { case, .. } if self.merges.accounts_with_disputed_merge_into(account).next().is_some() => {
+            Erasure::Held { case, .. }
+                if self
+                    .merges
+                    .accounts_with_disputed_merge_into(account)
+                    .next()
+                    .is_some() =>
+            {
                 self.holds
                     .entry(account.clone())
                     .or_default()
@@ -397,7 +406,7 @@ impl FinalErasureStates {
 
     /// The deletion and legal hold changes to apply to each account that is not purged, with their
     /// times. A survivor's deletion and holds also cover the accounts that were merged into it.
-    pub(super) fn deletion_and_hold_changes(&self) -> BTreeMap<AccountId, (Millis, Reinstatement)> {
+    pub(super) fn deletion_and_hold_changes(&self) -> BTreeMap<AccountId, (Millis, ChangesToReapply)> {
         let kept = || {
             self.account_states()
                 .filter(|(_, final_state)| final_state.purged.is_none())

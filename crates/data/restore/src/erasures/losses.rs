@@ -11,7 +11,7 @@ use holdfast_storage::schema::change::ChangeLog;
 use holdfast_storage::schema::{RowView, merge};
 use holdfast_types::{AccountId, AccountState, Erasure, Millis, RowKind, ShardId};
 
-use super::final_states::{FinalErasureStates, ErasureSubject, parse_subjects, resource_name};
+use super::final_states::{ErasureSubject, FinalErasureStates, parse_subjects, resource_name};
 use super::{ErasureReplay, due_purges, unpurged_realms};
 
 /// A later erasure of an account or a realm that the restored state still has.

@@ -94,7 +94,9 @@ impl Merges {
                 let parts = merges
                     .accounts_merged_into(history, account, entry.stamp)
                     .into_iter();
-                found.extend(parts.filter(|part| merges.is_merge_skipped_by_earlier_restore(part, history, entry.stamp, later)));
+                found.extend(parts.filter(|part| {
+                    merges.is_merge_skipped_by_earlier_restore(part, history, entry.stamp, later)
+                }));
                 merges.disputed.extend(found.into_iter().filter(|_| !is_earlier));
             }
             if let (Erasure::MergeUndone(account), false) = (&entry.erasure, is_earlier) {
@@ -152,7 +154,10 @@ impl Merges {
             let newest_first = self.events.get_mut(merged).into_iter().flatten().rev();
             for merge in newest_first.take_while(|one| one.survivor.is_some()) {
                 let is_concerned = merged == account || merge.survivor.as_ref() == Some(account);
-                if is_concerned && merge.survivor != there && !merge.history.has_seen_entry(history, entry.number) {
+                if is_concerned
+                    && merge.survivor != there
+                    && !merge.history.has_seen_entry(history, entry.number)
+                {
                     merge.disputes.push((history.clone(), entry.number));
                     found.extend((!merge.is_earlier).then(|| merged.clone()));
                 }
@@ -226,12 +231,17 @@ impl Merges {
         // A merge from before the ledger began has no entry.
         let merge = events.iter().rfind(is_merge);
         let mut since = events.iter().rev().take_while(|one| !is_merge(one));
-        since.any(|one| one.survivor.is_none() && merge.is_none_or(|merge| merge.is_effective_in_history(&one.history)))
+        since.any(|one| {
+            one.survivor.is_none() && merge.is_none_or(|merge| merge.is_effective_in_history(&one.history))
+        })
     }
 
     /// The accounts that any cluster has merged into `account`, and whose merge related clusters
     /// disagree about.
-    pub(super) fn accounts_with_disputed_merge_into(&self, account: &AccountId) -> impl Iterator<Item = &AccountId> {
+    pub(super) fn accounts_with_disputed_merge_into(
+        &self,
+        account: &AccountId,
+    ) -> impl Iterator<Item = &AccountId> {
         self.ever_merged
             .get(account)
             .into_iter()

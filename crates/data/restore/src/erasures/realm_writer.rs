@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use holdfast_accounts::{
-    self as accounts, Context, Evaluation, Lifecycle, Operation, Outcome, Privacy, Reinstatement, Request,
+    self as accounts, ChangesToReapply, Context, Evaluation, Lifecycle, Operation, Outcome, Privacy, Request,
     Versioned, View as _, kind,
 };
 use holdfast_consensus::AmendableState;
@@ -12,17 +12,17 @@ use holdfast_machine::Body;
 use holdfast_storage::schema::{self, RowView, ledger, realm_purge, usage};
 use holdfast_types::{
     AccountId, AccountState, Actor, Caller, CaseId, Deletion, Erasure, MergeObstacle, Millis, PurposeKeyId,
-    Realm, Refusal, wildcard_key_id,
+    Realm, Refusal, wildcard_purpose_key_id,
 };
 
 use super::final_states::FinalErasureStates;
-use super::{RESTORE_CALLER_NAME, ErasureReplay, ReappliedErasures, ReplayFailure};
+use super::{ErasureReplay, RESTORE_CALLER_NAME, ReappliedErasures, ReplayFailure};
 
 /// One change to an account or to the realm.
 pub(super) enum Edit {
     Purge(AccountId),
     Withdraw(AccountId, PurposeKeyId),
-    Reinstate(AccountId, Reinstatement),
+    Reinstate(AccountId, ChangesToReapply),
     /// Sets the realm's deletion. If it is marked as purged, the realm's purge begins.
     Realm(Option<Deletion>),
     /// Only adds this entry to the ledger.
@@ -218,7 +218,7 @@ impl<'r> RealmWriter<'r> {
                 repeated.realms += 1;
             }
             Edit::Realm(deletion) => {
-                let (after, mut mutation) = schema::realm::with_deletion(self.realm, deletion);
+                let (after, mut mutation) = schema::realm::change_deletion_state(self.realm, deletion);
                 let entry = Erasure::of_deletion_change(None, deletion, false);
                 mutation.extend(ledger::append(&*self.state.view(), [(Some(&after), &entry)])?);
                 self.state.apply(Body::Mutate(mutation), time).await?;
@@ -252,7 +252,7 @@ impl<'r> RealmWriter<'r> {
     ) -> Result<bool, ReplayFailure> {
         let consents = self.rows().get::<kind::Consents>(holder)?;
         let mut decisions = consents.into_iter().flat_map(|row| row.value.decisions);
-        let latest = decisions.rfind(|one| wildcard_key_id(&self.realm.value, &one.purpose) == key);
+        let latest = decisions.rfind(|one| wildcard_purpose_key_id(&self.realm.value, &one.purpose) == key);
         Ok(latest.is_some_and(|one| one.is_granted && one.time > time))
     }
 

@@ -14,7 +14,11 @@ use super::merges::Merges;
 use super::realm_writer::Edit;
 
 /// The edits that re-apply the later withdrawals of consent in one realm, with their times.
-pub(super) fn consent_withdrawal_edits(later: &LaterErasures, realm: &Realm, merges: &Merges) -> Vec<(Millis, Edit)> {
+pub(super) fn consent_withdrawal_edits(
+    later: &LaterErasures,
+    realm: &Realm,
+    merges: &Merges,
+) -> Vec<(Millis, Edit)> {
     let mut edits = Vec::new();
     for entry in later.entries.iter().filter(|entry| entry.is_of(realm)) {
         if let Erasure::Withdrawn { accounts, key } = &entry.erasure

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use holdfast_backup::{BackupError, AvailableState};
+use holdfast_backup::{AvailableState, BackupError};
 use holdfast_storage::engine::{Direction, EngineError, Row};
 use holdfast_storage::schema::account;
 use holdfast_storage::schema::ledger::Entry;

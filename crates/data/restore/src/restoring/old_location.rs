@@ -24,7 +24,10 @@ impl Preflight<'_> {
             return Ok(());
         };
         let ledger = Ledger::new(&home, id);
-        if let Err(error) = ledger.append_uncopied_entries(view, state.stamp.millis(), keys).await {
+        if let Err(error) = ledger
+            .append_uncopied_entries(view, state.stamp.millis(), keys)
+            .await
+        {
             host.note(format!(
                 "warning: the ledger of cluster {id} lacks its last erasures, so restores to its earlier points in time will \
                  report a gap: {error}"

@@ -11,7 +11,7 @@ use holdfast_types::{AccountId, Erasure, Millis};
 
 use super::{ExemptedChanges, PlanLine, UNDELETED_EVENT_NAME, resource_name};
 use crate::account_history::{AccountHistory, Action, Step};
-use crate::erasures::{Exemption, ErasureStatesBeforeSparing, losses};
+use crate::erasures::{ErasureStatesBeforeSparing, Exemption, losses};
 
 const DELETED_EVENT_NAME: &str = "deleted";
 const PURGED_EVENT_NAME: &str = "purged";
@@ -60,7 +60,9 @@ pub(crate) fn erasure_plan_lines(
             // A purge at the end of a grace period shares the line of its deletion, which the
             // operator may have marked already.
             Some((last, positions))
-                if what == PURGED_EVENT_NAME && last.what == DELETED_EVENT_NAME && (authors.is_empty() || last.time == time) =>
+                if what == PURGED_EVENT_NAME
+                    && last.what == DELETED_EVENT_NAME
+                    && (authors.is_empty() || last.time == time) =>
             {
                 last.what = what;
                 positions.push(at);
@@ -154,7 +156,8 @@ impl ExemptedChanges {
             // An earlier purge that is not spared counts too, because the ID may have been given to
             // another person since.
             (Some((last, _)), _) => {
-                last.what == DELETED_EVENT_NAME || before.iter().any(|(line, _)| line.what == PURGED_EVENT_NAME)
+                last.what == DELETED_EVENT_NAME
+                    || before.iter().any(|(line, _)| line.what == PURGED_EVENT_NAME)
             }
             // This purge was automatic and has no author. By excluding it, the operator means the
             // deletion that led to it.

@@ -10,7 +10,7 @@ use proptest::test_runner::RngSeed;
 
 use super::*;
 use crate::blame::JobChangeTracker;
-use crate::survey::{Event, BackupRowsToRead};
+use crate::survey::{BackupRowsToRead, Event};
 use crate::ties::RevertDependencies;
 use crate::timeline::Entry;
 use crate::{Change, Edit, Field, Job, atomic_groups};

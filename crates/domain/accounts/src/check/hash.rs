@@ -40,7 +40,8 @@ static KNOWN_FORMATS: LazyLock<Vec<HashFormat>> = LazyLock::new(|| {
     HASH_FORMATS.iter().map(form).collect()
 });
 
-static SCHEME_LABEL_PATTERN: LazyLock<Regex> = LazyLock::new(|| compile_pattern(&format!("^(?:{SCHEME_LABELS})")));
+static SCHEME_LABEL_PATTERN: LazyLock<Regex> =
+    LazyLock::new(|| compile_pattern(&format!("^(?:{SCHEME_LABELS})")));
 
 fn compile_pattern(text: &str) -> Regex {
     let mut builder = RegexBuilder::new(&forms::expand_regex_abbreviations(text));

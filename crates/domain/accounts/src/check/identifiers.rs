@@ -3,8 +3,10 @@
 
 use holdfast_types::{CodePurpose, Rejection};
 
-use super::{Check, INVALID_NAME_MESSAGE, RequestedIdentifier, IdentifierToAdd, SeenIdentifiers, is_valid_name};
-use crate::limits::VERIFICATION_CODE_MS;
+use super::{
+    Check, INVALID_NAME_MESSAGE, IdentifierToAdd, RequestedIdentifier, SeenIdentifiers, is_valid_name,
+};
+use crate::limits::VERIFICATION_CODE_LIFETIME_RANGE_MS;
 use crate::{IdentifierRef, NewIdentifier, NewVerificationCode, Redemption};
 
 impl<'a> Check<'a> {
@@ -32,7 +34,7 @@ impl<'a> Check<'a> {
     ) -> Result<(RequestedIdentifier<'a>, Option<RequestedIdentifier<'a>>), Rejection> {
         self.require(is_valid_name(&new.method, "_"), "method", INVALID_NAME_MESSAGE);
         self.require(
-            VERIFICATION_CODE_MS.contains(&new.lifetime_ms),
+            VERIFICATION_CODE_LIFETIME_RANGE_MS.contains(&new.lifetime_ms),
             "ttl",
             "must be 1 minute to 30 days",
         );

@@ -163,7 +163,7 @@ impl<'a> Check<'a> {
     fn check_item_value(&mut self, step: &ItemStep, value: &ItemValue, limit: u32) {
         let (bytes, limit) = (value.as_bytes().len(), limit as usize);
         if bytes > limit {
-            self.require_at_most(step.value_field(), bytes, limit, "bytes in this collection");
+            self.require_at_most(step.value_field_path(), bytes, limit, "bytes in this collection");
         }
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use holdfast_types::LegalHold;
 
 use super::{Check, INVALID_NAME_MESSAGE, is_valid_name};
-use crate::limits::{ACTOR_BYTES_MAX, CASE_REFERENCE_BYTES_MAX, LEGAL_HOLDS_MAX, TIMESTAMP_SECONDS};
+use crate::limits::{ACTOR_BYTES_MAX, CASE_REFERENCE_BYTES_MAX, LEGAL_HOLDS_MAX, TIMESTAMP_SECONDS_RANGE};
 use crate::{NewRestriction, RestrictionEnd, RestrictionTerms};
 
 impl Check<'_> {
@@ -25,7 +25,7 @@ impl Check<'_> {
                 self.require(ms > 0, "duration", "must be more than 0");
                 let end = i64::try_from(now.plus(ms).0 / 1_000);
                 self.require(
-                    end.is_ok_and(|end| TIMESTAMP_SECONDS.contains(&end)),
+                    end.is_ok_and(|end| TIMESTAMP_SECONDS_RANGE.contains(&end)),
                     "duration",
                     "is too long: the restriction would end after the year 9999",
                 );

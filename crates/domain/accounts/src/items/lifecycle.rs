@@ -115,7 +115,10 @@ pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
 }
 
 /// Deletes the items that a merged account still has.
-pub(crate) fn delete_items_of_merged_account<V: View>(draft: &mut PlanDraft<'_, V>, merged: &AccountId) -> OpResult<(), V> {
+pub(crate) fn delete_items_of_merged_account<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    merged: &AccountId,
+) -> OpResult<(), V> {
     if has_ever_had_items(draft, merged)? {
         draft.clear_items(merged, |_| true);
     }
@@ -130,7 +133,10 @@ fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> 
     Ok(draft.inventory(id).revision > 1)
 }
 
-fn load_inventory_and_require_no_item_move<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<(), V> {
+fn load_inventory_and_require_no_item_move<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    id: &AccountId,
+) -> OpResult<(), V> {
     draft.load_account_inventory(id)?;
     Ok(draft.require_no_item_move(id)?)
 }

@@ -33,7 +33,8 @@ use holdfast_types::{
 
 pub use self::keys::{ItemKeyLookup, look_up_item, placeholder_account_for_key, unique_key_claim};
 pub(crate) use self::lifecycle::{
-    delete_tokens_of_merged_accounts, delete_items_of_merged_account, merge_items, unmerge_items, update_items_on_account_change,
+    delete_items_of_merged_account, delete_tokens_of_merged_accounts, merge_items, unmerge_items,
+    update_items_on_account_change,
 };
 pub use self::sessions::end_stale_sessions;
 pub(crate) use self::sessions::{keep_requested_session_valid, require_session};

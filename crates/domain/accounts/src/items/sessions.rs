@@ -36,7 +36,8 @@ pub(crate) fn require_session<V: View>(draft: &mut PlanDraft<'_, V>, id: &Accoun
         return Ok(());
     };
     draft.load_account_inventory(id)?;
-    if draft.live_item(&ItemKey::new(id, place))?.is_none() && !planted!("ended-session-changes-credentials") {
+    if draft.live_item(&ItemKey::new(id, place))?.is_none() && !planted!("ended-session-changes-credentials")
+    {
         reached!("sessions.required-has-ended");
         let (index, obstacle) = (0, ItemObstacle::Absent);
         return Err(Refusal::Item { index, obstacle }.into());
@@ -45,7 +46,10 @@ pub(crate) fn require_session<V: View>(draft: &mut PlanDraft<'_, V>, id: &Accoun
 }
 
 /// Keeps the request's `kept_session` valid across the account change that produced `after`.
-pub(crate) fn keep_requested_session_valid<V: View>(draft: &mut PlanDraft<'_, V>, after: &Account) -> OpResult<(), V> {
+pub(crate) fn keep_requested_session_valid<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    after: &Account,
+) -> OpResult<(), V> {
     let Some(KeptSession { place, .. }) = draft.request.operation.kept_session() else {
         return Ok(());
     };

@@ -33,7 +33,10 @@ pub fn read_taken_items<V: View>(
     for (owner, part, revision) in parts.chain([(account, transaction, done.revision)]) {
         for step in part.steps.iter().filter(|step| step.action == ItemAction::Take) {
             let owner = stored_spelling_of_id(view, owner)?.unwrap_or_else(|| owner.clone());
-            let key = ItemKey::new(&owner, &ItemPlace::for_taken_copy(revision, step.path.index_in_writes()));
+            let key = ItemKey::new(
+                &owner,
+                &ItemPlace::for_taken_copy(revision, step.path.index_in_writes()),
+            );
             let inventory = view
                 .get::<kind::Inventory>(&owner)?
                 .map(|row| row.value)

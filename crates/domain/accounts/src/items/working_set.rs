@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
-use holdfast_markers::sizes::ACCOUNT_USE_RESOLUTION_MS;
+use holdfast_markers::sizes::ACCOUNT_LAST_USE_RESOLUTION_MS;
 use holdfast_types::{
     Account, AccountId, Actor, Collection, CollectionCounts, Era, Feature, Inventory, Item, ItemPlace,
     Millis, Rejection, SessionStamp, Usage, UsageOwner,
@@ -213,7 +213,11 @@ impl<V: View> PlanDraft<'_, V> {
     }
 
     /// Writes or removes an item, and returns the previous row.
-    pub(crate) fn replace_item_without_hold_copy(&mut self, key: &ItemKey, new: Option<Item>) -> OpResult<Option<Item>, V> {
+    pub(crate) fn replace_item_without_hold_copy(
+        &mut self,
+        key: &ItemKey,
+        new: Option<Item>,
+    ) -> OpResult<Option<Item>, V> {
         let old = self.item_row_even_if_expired(key)?;
         if old.is_some() || new.is_some() {
             self.update_key_claim(key, old.as_ref(), new.as_ref())?;
@@ -293,7 +297,7 @@ impl<V: View> PlanDraft<'_, V> {
         let stamp = self.row_stamp_when_read(&RowKey::Inventory(account.clone()));
         // Retention rules count a write of the inventory as activity of the account.
         let last_use = inventory.last_use(stamp.unwrap_or_default());
-        let is_unused = last_use.plus(ACCOUNT_USE_RESOLUTION_MS) <= new.update_time
+        let is_unused = last_use.plus(ACCOUNT_LAST_USE_RESOLUTION_MS) <= new.update_time
             && !planted!("slide-hides-from-retention");
         let tally = inventory.collections.get(&place.collection);
         if is_unused
@@ -450,7 +454,7 @@ impl<V: View> PlanDraft<'_, V> {
             .retain(|_, tally| tally.items + tally.deleted > 0);
         inventory.last_event = self
             .row_stamp_when_read(&key)
-            .and_then(|stamp| inventory.newest_event(stamp));
+            .and_then(|stamp| inventory.newest_event_stamp(stamp));
         let is_upkeep = self.has_feature(Feature::IdleTime) && self.request.operation.is_maintenance();
         let stamp = self.row_stamp_when_read(&key).unwrap_or_default();
         inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));

@@ -27,7 +27,9 @@ use crate::{IdentifierRef, NewIdentifier};
 
 pub(crate) use email::is_same_mailbox;
 pub use phone::is_region;
-pub(crate) use searched::{is_in_script_without_spaces, national_digits, phone_digits, to_searchable, strip_punctuation};
+pub(crate) use searched::{
+    is_in_script_without_spaces, national_digits, phone_digits, strip_punctuation, to_searchable,
+};
 pub(crate) use version1::{legacy_form_as_typed, other_legacy_forms};
 
 /// The version of these rules. Increase it when any accepted input gets another canonical form,

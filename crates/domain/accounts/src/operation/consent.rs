@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use holdfast_types::{
     AccountId, AccountState, Consents, Decision, Erasure, Feature, Origin, PurposeKey, PurposeKeyId, Refusal,
-    Secret, wildcard_key_id,
+    Secret, wildcard_purpose_key_id,
 };
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
@@ -61,7 +61,7 @@ pub(super) fn record_consent_decision<V: View>(
             if draft.has_feature(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
                 draft.log_erasure(Erasure::Withdrawn {
                     accounts: vec![id.clone()],
-                    key: wildcard_key_id(draft.ctx.realm, &new.purpose),
+                    key: wildcard_purpose_key_id(draft.ctx.realm, &new.purpose),
                 });
             }
         }
@@ -94,7 +94,7 @@ pub(super) fn reapply_withdrawal<V: View>(
     let before = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let mut consents = draft.read_or_default::<kind::Consents>(&before.id)?;
     let realm = draft.ctx.realm;
-    let is_named = |one: &PurposeKey| one.id == key || wildcard_key_id(realm, &one.purpose) == key;
+    let is_named = |one: &PurposeKey| one.id == key || wildcard_purpose_key_id(realm, &one.purpose) == key;
     let gone = destroy_purpose_keys(draft, &before.id, &mut consents, is_named).pop();
     let Some(gone) = gone.filter(|_| before.state() != AccountState::Deleted) else {
         return Ok(AccountEffect::unchanged_account(before));
@@ -145,7 +145,7 @@ pub(super) fn replace_consents<V: View>(
         destroy_purpose_keys(draft, id, &mut after, |key| key.purpose == *purpose);
         draft.log_erasure(Erasure::Withdrawn {
             accounts: vec![id.clone()],
-            key: wildcard_key_id(draft.ctx.realm, purpose),
+            key: wildcard_purpose_key_id(draft.ctx.realm, purpose),
         });
     }
     destroy_withdrawn_keys(draft, id, &mut after);

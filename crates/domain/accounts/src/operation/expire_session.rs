@@ -35,5 +35,7 @@ pub(crate) fn expire_session<V: View>(
             }
         }
     }
-    Ok(AccountEffect::unchanged_account(account.unwrap_or_else(Account::of_realm)))
+    Ok(AccountEffect::unchanged_account(
+        account.unwrap_or_else(Account::of_realm),
+    ))
 }

@@ -25,7 +25,9 @@ fn release_from_quarantine<'a, V: View>(
     identifier: &'a IdentifierRef,
 ) -> OpResult<AccountEffect, V> {
     let request = draft.request;
-    let named = draft.check.validate_quarantine_release(identifier, &request.actor.reason)?;
+    let named = draft
+        .check
+        .validate_quarantine_release(identifier, &request.actor.reason)?;
     let account = draft.account()?.ok_or(Refusal::AccountNotFound)?;
     let safe_time = draft.ctx.safe_time();
     let rests = |claim: &Claim| {

@@ -7,13 +7,13 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::operation::create::{check_id_spellings_unused, create_account};
 use crate::operation::patch::patch_existing_account;
-use crate::{ChangeKind, ImportEdit, ImportMode, NewAccount, View};
+use crate::{ChangeKind, ExistingAccountEdit, ImportMode, NewAccount, View};
 
 pub(crate) fn import<'a, V: View>(
     draft: &mut PlanDraft<'a, V>,
     mode: ImportMode,
     new: &'a NewAccount,
-    edit: &ImportEdit,
+    edit: &ExistingAccountEdit,
 ) -> OpResult<AccountEffect, V> {
     let identifiers = draft.check.validate_account(new);
     draft.check.finish()?;

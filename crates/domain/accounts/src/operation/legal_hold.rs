@@ -20,7 +20,7 @@ pub(super) fn place_hold<V: View>(
     let before = super::read_existing_account(draft)?;
     let mut after = before.clone();
     let holds = &mut after.legal_holds;
-    holds.retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
+    holds.retain(|hold| !hold.is_for_case(draft.ctx.realm, case_reference));
     holds.push(LegalHold {
         case_reference: case_reference.to_owned(),
         actor: draft.request.actor.actor.clone(),
@@ -44,7 +44,7 @@ pub(super) fn lift_hold<V: View>(
     let mut after = before.clone();
     after
         .legal_holds
-        .retain(|hold| !hold.is_for(draft.ctx.realm, case_reference));
+        .retain(|hold| !hold.is_for_case(draft.ctx.realm, case_reference));
     if after.legal_holds.len() == before.legal_holds.len() {
         return Err(OperationError::Refused(Refusal::LegalHoldNotFound));
     }

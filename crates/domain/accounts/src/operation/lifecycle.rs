@@ -10,7 +10,9 @@ pub(crate) fn run_lifecycle_change<V: View>(
 ) -> OpResult<AccountEffect, V> {
     match change {
         Lifecycle::AddRestriction(new) => restriction::restrict_account(draft, new),
-        Lifecycle::RemoveRestriction { code, etag } => restriction::remove_restriction(draft, code, etag.as_deref()),
+        Lifecycle::RemoveRestriction { code, etag } => {
+            restriction::remove_restriction(draft, code, etag.as_deref())
+        }
         Lifecycle::EndRestrictions { deadline } => restriction::remove_expired_restrictions(draft, *deadline),
         Lifecycle::EndSessions { .. } => end_sessions(draft),
         Lifecycle::PlaceLegalHold { case_reference } => legal_hold::place_hold(draft, case_reference),

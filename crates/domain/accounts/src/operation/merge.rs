@@ -19,7 +19,7 @@ use holdfast_types::{
 use super::{check_count_limit, consent, credentials, restriction};
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
-use crate::limits::{CREDENTIALS_MAX, UNDOABLE_MERGES_MAX, RESTRICTIONS_MAX};
+use crate::limits::{CREDENTIALS_MAX, RESTRICTIONS_MAX, UNDOABLE_MERGES_MAX};
 use crate::secrets::is_retired;
 use crate::{ChangeKind, DueAction, DueKey, MovedByMerge, Remains, Row, RowKey, View, items, kind};
 
@@ -73,7 +73,8 @@ pub(super) fn merge<V: View>(
     });
     let identifiers = join_identifiers(&survivor.identifiers, &other.identifiers);
     draft.change_other_account(ChangeKind::Merged, other, emptied);
-    after.identifiers = IdentifierList::of(&identifiers).finish_and_update_claims(draft, &survivor.identifiers)?;
+    after.identifiers =
+        IdentifierList::of(&identifiers).finish_and_update_claims(draft, &survivor.identifiers)?;
     draft.delete(RowKey::Activity(merged.clone()));
     draft.delete(RowKey::VerificationCodes(merged));
     all_remains.push(remains);

@@ -7,11 +7,11 @@ use holdfast_types::{CaseId, LegalHold};
 use super::{credentials, restriction};
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
 use crate::identifiers::IdentifierList;
-use crate::{ChangeKind, Reinstatement, View};
+use crate::{ChangeKind, ChangesToReapply, View};
 
 pub(super) fn reapply_later_changes<V: View>(
     draft: &mut PlanDraft<'_, V>,
-    later: &Reinstatement,
+    later: &ChangesToReapply,
 ) -> OpResult<AccountEffect, V> {
     let before = super::read_existing_account(draft)?;
     let mut after = before.clone();
@@ -54,7 +54,9 @@ pub(super) fn reapply_later_changes<V: View>(
         _ if after.identifiers != before.identifiers => ChangeKind::IdentifiersChanged,
         // An undeletion counts as a change even if the deletion came after the restored point in
         // time. Otherwise a retention rule would find the account inactive, and delete it again.
-        _ if after == before && later.deletion != Some(None) => return Ok(AccountEffect::unchanged_account(before)),
+        _ if after == before && later.deletion != Some(None) => {
+            return Ok(AccountEffect::unchanged_account(before));
+        }
         _ => ChangeKind::Updated,
     };
     Ok(AccountEffect::new(kind, Some(before), after))

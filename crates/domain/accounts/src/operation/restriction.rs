@@ -10,7 +10,10 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::RESTRICTIONS_MAX;
 use crate::{ChangeKind, DueAction, DueKey, NewRestriction, RestrictionEnd, View, kind};
 
-pub(super) fn restrict_account<V: View>(draft: &mut PlanDraft<'_, V>, new: &NewRestriction) -> OpResult<AccountEffect, V> {
+pub(super) fn restrict_account<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    new: &NewRestriction,
+) -> OpResult<AccountEffect, V> {
     draft.check.validate_restriction(new);
     draft.check.finish()?;
     let etag = new

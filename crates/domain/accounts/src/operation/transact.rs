@@ -17,7 +17,8 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::evaluate::check_account_limits;
 use crate::items::require_usable_account;
 use crate::{
-    ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, PartResult, Transaction, View, record_bytes,
+    AccountPartResult, ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, Transaction, View,
+    record_bytes,
 };
 
 /// The maximum bytes that one transaction may replace or delete under a legal hold. The copies are
@@ -62,7 +63,9 @@ pub(crate) fn transact<'a, V: View>(
     })?;
     if !transaction.parts.is_empty() {
         reached!("items.transaction-with-parts");
-        for_each_part(&parties, |party| party.update_account_fields(draft, &mut progress))?;
+        for_each_part(&parties, |party| {
+            party.update_account_fields(draft, &mut progress)
+        })?;
     }
     super::check_count_limit(
         TRANSACTION_REWRITE_BYTES_MAX,
@@ -302,7 +305,11 @@ impl<'t> AccountPart<'t> {
     }
 
     /// Changes the fields of a part's account, and records the part's result.
-    fn update_account_fields<V: View>(&self, draft: &mut PlanDraft<'_, V>, progress: &mut TransactionProgress) -> OpResult<(), V> {
+    fn update_account_fields<V: View>(
+        &self,
+        draft: &mut PlanDraft<'_, V>,
+        progress: &mut TransactionProgress,
+    ) -> OpResult<(), V> {
         // At this point, an account is absent only if the transaction creates it.
         let mut revision = draft
             .load_account_inventory(&self.id)?
@@ -319,7 +326,7 @@ impl<'t> AccountPart<'t> {
             revision += 1;
         }
         let item_revision = draft.inventory(&self.id).revision;
-        progress.done.parts.push(PartResult {
+        progress.done.parts.push(AccountPartResult {
             revision,
             item_revision,
         });

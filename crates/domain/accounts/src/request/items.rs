@@ -104,7 +104,7 @@ impl ItemStep {
     }
 
     /// The path of the request field that has the item's value.
-    pub fn value_field(&self) -> String {
+    pub fn value_field_path(&self) -> String {
         let field = if matches!(self.value(), Some(ItemValue::Json(_))) {
             "json"
         } else {

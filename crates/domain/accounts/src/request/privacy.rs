@@ -21,7 +21,7 @@ pub enum Privacy {
     /// After a restore, destroys this consent purpose's encryption key again.
     WithdrawAgain(PurposeKeyId),
     /// After a restore, re-applies the deletion, holds and other changes that came later.
-    Reinstate(Reinstatement),
+    Reinstate(ChangesToReapply),
     /// Discards secrets whose root key is lost, without reading them.
     GiveUp(UndecryptableData),
 }
@@ -29,7 +29,7 @@ pub enum Privacy {
 /// The changes made to an account after the point in time of a restore, which the restore
 /// re-applies.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reinstatement {
+pub struct ChangesToReapply {
     /// The account's deletion. `None`: unchanged. `Some(None)`: it was undone.
     pub deletion: Option<Option<Deletion>>,
     /// The legal holds that changed, with the time at which each was placed. `None`: the hold was

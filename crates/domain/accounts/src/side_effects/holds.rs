@@ -24,7 +24,7 @@ pub(super) fn preserve_held_revisions<V: View>(
     for hold in &mut after.legal_holds {
         let earlier = had
             .iter()
-            .find(|old| old.is_for(draft.ctx.realm, &hold.case_reference));
+            .find(|old| old.is_for_case(draft.ctx.realm, &hold.case_reference));
         hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
     }
     let (kept, keeps) = (

@@ -83,7 +83,8 @@ pub(crate) fn add_account_effects<V: View>(
     let Some(before) = before else {
         return Ok(());
     };
-    draft.protective_bytes += restriction_and_verification_bytes(after).cast_signed() - restriction_and_verification_bytes(before).cast_signed();
+    draft.protective_bytes += restriction_and_verification_bytes(after).cast_signed()
+        - restriction_and_verification_bytes(before).cast_signed();
     items::update_items_on_account_change(draft, before, after)?;
     codes::invalidate_codes_on_account_change(draft, before, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);

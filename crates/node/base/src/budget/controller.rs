@@ -143,8 +143,10 @@ impl Controller {
             _ if is_idle => CONCURRENCY_INITIAL,
             _ if is_unused => (self.concurrency * 1.25).min(CONCURRENCY_INITIAL),
             Some(slowdown) if !was_probe => {
-                let change = (SLOWDOWN_TARGET / slowdown)
-                    .clamp(CONCURRENCY_CHANGE_FACTOR_MAX.recip(), CONCURRENCY_CHANGE_FACTOR_MAX);
+                let change = (SLOWDOWN_TARGET / slowdown).clamp(
+                    CONCURRENCY_CHANGE_FACTOR_MAX.recip(),
+                    CONCURRENCY_CHANGE_FACTOR_MAX,
+                );
                 // Increase the limit from the concurrency that bulk work actually used, and not
                 // from the previous limit. The latency at any higher concurrency has not been
                 // measured.
@@ -158,7 +160,9 @@ impl Controller {
         let limits = [
             (!is_idle).then_some(self.concurrency),
             (!is_idle && self.busy_periods == PERIODS_PER_BASELINE_PROBE).then_some(CONCURRENCY_MIN),
-            conditions.follows_changes.then_some(cores * FOLLOWER_BULK_CPU_FRACTION),
+            conditions
+                .follows_changes
+                .then_some(cores * FOLLOWER_BULK_CPU_FRACTION),
             (conditions.backlog > 0.0).then(|| 2.0 * cores * (1.0 - conditions.backlog).max(0.0).powi(3)),
         ];
         let concurrency = limits.into_iter().flatten().fold(f64::INFINITY, f64::min);

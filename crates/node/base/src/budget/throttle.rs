@@ -164,7 +164,7 @@ impl Budget {
 
     /// An unthrottled permit to prepare the next step of bulk work while the previous one runs.
     /// `None`: the budget allows too little concurrency for that.
-    pub fn try_permit_to_prepare(&self) -> Option<StepPermit<'_>> {
+    pub fn try_permit_to_prepare_next_step(&self) -> Option<StepPermit<'_>> {
         let has_room = self.concurrency() >= CONCURRENCY_TO_PREPARE_AHEAD_MIN
             && self.used.lock().running < self.concurrent_steps_max();
         has_room.then(|| self.issue_permit(None))
@@ -225,10 +225,21 @@ mod tests {
         assert_eq!(load(0.0, Throttle::with_deadline(), 10).await, 0.2);
         assert_eq!(load(0.0, Throttle::with_long_steps(), 10_000).await, 0.45);
         assert_eq!(load(2.0, Throttle::with_long_steps(), 10_000).await, 0.45);
-        assert_eq!(load(2.0, Throttle::deferrable().with_concurrency_cap(0.5), 10).await, 0.5);
-        assert_eq!(load(2.0, Throttle::with_deadline().with_concurrency_cap(0.1), 10).await, 0.2);
         assert_eq!(
-            load(f64::INFINITY, Throttle::deferrable().with_concurrency_cap(0.5), 10).await,
+            load(2.0, Throttle::deferrable().with_concurrency_cap(0.5), 10).await,
+            0.5
+        );
+        assert_eq!(
+            load(2.0, Throttle::with_deadline().with_concurrency_cap(0.1), 10).await,
+            0.2
+        );
+        assert_eq!(
+            load(
+                f64::INFINITY,
+                Throttle::deferrable().with_concurrency_cap(0.5),
+                10
+            )
+            .await,
             4.0
         );
     }

@@ -9,6 +9,6 @@ pub fn cores(worker_threads: usize) -> usize {
 }
 
 /// The text of a file in `/proc/self`.
-pub fn process_file(name: &str) -> Option<String> {
+pub fn read_proc_self_file(name: &str) -> Option<String> {
     std::fs::read_to_string(format!("/proc/self/{name}")).ok()
 }

@@ -9,7 +9,7 @@ pub fn cores(_worker_threads: usize) -> usize {
 }
 
 /// Always `None`: simulated nodes share one process, and must not depend on it.
-pub fn process_file(_name: &str) -> Option<String> {
+pub fn read_proc_self_file(_name: &str) -> Option<String> {
     None
 }
 

@@ -41,7 +41,10 @@ thread_local! {
 /// On a low-priority thread, yields the CPU now. Otherwise other threads would wait for the
 /// kernel's next tick. The caller must hold no lock.
 pub fn yield_cpu() {
-    if JOB_STARTED_AT.get().is_some_and(|began| began.elapsed() < YIELD_PERIOD_AFTER_JOB_START) {
+    if JOB_STARTED_AT
+        .get()
+        .is_some_and(|began| began.elapsed() < YIELD_PERIOD_AFTER_JOB_START)
+    {
         thread::yield_now();
     }
 }

@@ -24,7 +24,12 @@ impl ExecuteOnLeader<Calls> for AuditStep {
         call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<AuditReply, Failure> {
-        let feature = self.parts.iter().filter_map(kind_of).map(super::feature_for_audit_kind).max();
+        let feature = self
+            .parts
+            .iter()
+            .filter_map(kind_of)
+            .map(super::feature_for_audit_kind)
+            .max();
         feature_level::ensure_feature(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline)
             .await?;
         let stored = calls

@@ -217,7 +217,7 @@ impl<'c> Archiver<'c> {
         if self.backups.shard.group.bootstrap_id().is_none() {
             return Ok(false);
         }
-        let is_reserved = self.backups.shard.check_location(&self.place).await?;
+        let is_reserved = self.backups.shard.check_backup_location(&self.place).await?;
         if !is_reserved {
             // Another folder may have been mounted at the backup location, so forget where the
             // archive ended.
@@ -234,7 +234,7 @@ impl<'c> Archiver<'c> {
         self.is_same_history = true;
         if !is_reserved {
             self.wait_for_erasure_ledger(first_ledger).await;
-            self.backups.shard.reserve_location(&self.place).await?;
+            self.backups.shard.reserve_backup_location(&self.place).await?;
         }
         let is_new = end != self.end;
         if is_new {
@@ -295,7 +295,7 @@ impl<'c> Archiver<'c> {
             // further backups.
             Err(error)
                 if matches!(error, BackupError::Key(_) | BackupError::DamagedLog { .. })
-                    || error.affects_one_backup() =>
+                    || error.is_limited_to_one_backup() =>
             {
                 tracing::warn!(%error, "the end of the archive is compared with the log only by its term and time");
                 by_time
@@ -315,7 +315,7 @@ impl<'c> Archiver<'c> {
                 // A damaged archive file is no error here, because it is deleted once a full backup
                 // covers its entries.
                 Err(BackupError::DamagedLog { .. }) => None,
-                Err(error) if error.affects_one_backup() => None,
+                Err(error) if error.is_limited_to_one_backup() => None,
                 read => read?,
             },
         };
@@ -357,7 +357,10 @@ impl<'c> Archiver<'c> {
                 part.end_at(index.saturating_sub(1).max(part.first()));
             }
             let has_more = part.bytes() >= LOG_FILE_BYTES || clock_setting.is_some();
-            let digest = self.backups.archive.last_state_digest_between(part.first(), part.last().index);
+            let digest = self
+                .backups
+                .archive
+                .last_state_digest_between(part.first(), part.last().index);
             match digest {
                 // The file ends at the last entry whose digest is known. A restore compares the
                 // restored state with that digest.
@@ -417,7 +420,7 @@ impl<'c> Archiver<'c> {
             entries: part.stored().collect(),
         };
         let key = current_key(self.section)?;
-        let format = Format::at_level(self.backups.shard.group.state().feature_level);
+        let format = Format::for_feature_level(self.backups.shard.group.state().feature_level);
         self.archive.write(&file, &content, format, key.as_ref()).await?;
         self.end = Some(file);
         self.is_mine = true;

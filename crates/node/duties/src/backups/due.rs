@@ -104,7 +104,10 @@ impl<'p> Schedule<'p> {
     /// The newest complete backup of the cluster, and the names of the incomplete ones after it,
     /// the newest first. Backups that a wrong clock has dated in the future are skipped, because
     /// they would count as the newest until that date.
-    pub(super) async fn newest_backups(&self, now: Millis) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
+    pub(super) async fn newest_backups(
+        &self,
+        now: Millis,
+    ) -> Result<(Option<Manifest>, Vec<String>), BackupError> {
         let mut unfinished = Vec::new();
         let latest = scheduled_backup_name(now.plus(FUTURE_DATE_TOLERANCE_MS));
         let names = self.place.scheduled().await?.into_iter().rev();
@@ -116,7 +119,7 @@ impl<'p> Schedule<'p> {
                 Err(BackupError::Unfinished { .. }) => unfinished.push(name),
                 // This is another cluster's backup, or not a backup at all.
                 Ok(_) | Err(BackupError::NotFound { .. } | BackupError::Invalid(_)) => {}
-                Err(error) if error.affects_one_backup() => {}
+                Err(error) if error.is_limited_to_one_backup() => {}
                 Err(error) => return Err(error),
             }
         }
@@ -152,7 +155,7 @@ impl<'p> Schedule<'p> {
         key: Option<&Key>,
     ) -> Result<bool, BackupError> {
         let heartbeat = match self.place.heartbeat(&name).await {
-            Err(error) if error.affects_one_backup() => None,
+            Err(error) if error.is_limited_to_one_backup() => None,
             other => other?,
         };
         let same = watched.filter(|watched| watched.name == name && watched.heartbeat == heartbeat);
@@ -198,8 +201,9 @@ impl<'p> Schedule<'p> {
         // clock jumps. A new backup would not help after such a jump, because it would be dated
         // before the jump, too.
         let is_recent = |time: Millis| {
-            let is_at =
-                |now: &Millis| *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_DATE_TOLERANCE_MS);
+            let is_at = |now: &Millis| {
+                *now < time.plus(self.interval_ms) && time <= now.plus(FUTURE_DATE_TOLERANCE_MS)
+            };
             times.iter().any(is_at)
         };
         if !shard.time().is_some_and(is_recent) {
@@ -208,7 +212,9 @@ impl<'p> Schedule<'p> {
         if !Encryption::uses_key(newest.encryption.as_ref(), key) {
             return Ok(NextBackup::Due(DueReason::Key));
         }
-        let why = self.due_reason_from_archived_log(&newest.name, shard.log_index, key).await?;
+        let why = self
+            .due_reason_from_archived_log(&newest.name, shard.log_index, key)
+            .await?;
         Ok(why.map_or_else(|| NextBackup::After(Box::new(newest)), NextBackup::Due))
     }
 
@@ -280,7 +286,7 @@ impl<'p> Schedule<'p> {
                 Ok(_) => return Ok(Some(DueReason::Key)),
                 // A restore cannot replay the log beyond this damaged file.
                 Err(BackupError::DamagedLog { .. }) => return Ok(Some(DueReason::Gap)),
-                Err(error) if error.affects_one_backup() => {}
+                Err(error) if error.is_limited_to_one_backup() => {}
                 Err(error) => return Err(error),
             }
             let examined = log.examined.insert(LogKeyCheckProgress {
@@ -422,7 +428,10 @@ mod tests {
         let key = Key::parse(&"1".repeat(64)).unwrap();
         let start = || Schedule::new(&place, "1", DAY_MS, Duration::ZERO);
         let why = async |schedule: &mut Schedule<'_>| {
-            schedule.due_reason_from_archived_log("scheduled-1", 1, Some(&key)).await.unwrap()
+            schedule
+                .due_reason_from_archived_log("scheduled-1", 1, Some(&key))
+                .await
+                .unwrap()
         };
         let old = folder
             .path()

@@ -117,7 +117,12 @@ impl BackupMaker<'_> {
         // Make no full backup until the backup location is reserved for this cluster. The log
         // archiver reserves it once it has verified that the archive there matches this cluster's
         // log.
-        if !self.backups.shard.check_location(&self.place.fail_fast()).await? {
+        if !self
+            .backups
+            .shard
+            .check_backup_location(&self.place.fail_fast())
+            .await?
+        {
             return Ok(Duration::ZERO);
         }
         if self.copier.may_resume

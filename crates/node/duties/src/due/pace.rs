@@ -5,7 +5,7 @@
 //! While normal steps do not pay off that debt, steps become urgent, which slows those clients
 //! down.
 
-use holdfast_markers::sizes::STEP_ITEMS_MAX;
+use holdfast_markers::sizes::ITEMS_PER_BACKGROUND_STEP_MAX;
 
 use super::{CHANGES_PER_ENTRY, UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX};
 
@@ -48,10 +48,11 @@ impl CleanupPacer {
     /// with clients' writes. `None`: a throttled step is enough.
     pub(super) fn begin_step(&mut self, written: u64) -> Option<usize> {
         let came = written - std::mem::replace(&mut self.written, written);
-        let more = usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_ITEM_WRITTEN));
+        let more =
+            usize::try_from(came).map_or(usize::MAX, |came| came.saturating_mul(REMOVALS_PER_ITEM_WRITTEN));
         self.owed = self.owed.saturating_add(more).min(CLEANUP_BACKLOG_MAX);
         self.entries = more
-            .div_ceil(STEP_ITEMS_MAX)
+            .div_ceil(ITEMS_PER_BACKGROUND_STEP_MAX)
             .min(2 * self.entries)
             .clamp(1, UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX);
         let cleanups = (self.owed * self.cleanups).div_ceil(self.items);

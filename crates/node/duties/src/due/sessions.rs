@@ -53,7 +53,9 @@ pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> 
         let batches = stream::iter(entries).map(|requests| expire_batch(calls, task, requests));
         budget::run_unthrottled_if(
             urgent.is_some(),
-            batches.buffered(UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX).try_collect::<()>(),
+            batches
+                .buffered(UNTHROTTLED_ENTRIES_IN_FLIGHT_MAX)
+                .try_collect::<()>(),
         )
         .await?;
         pace.end_step(due.len(), due.len());

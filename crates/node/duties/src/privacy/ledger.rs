@@ -85,7 +85,9 @@ pub async fn copy_periodically(privacy: Arc<Privacy>) {
         let (Some(place), Ok(())) = (&place, result) else {
             continue;
         };
-        if let Err(error) = check_erasures_of_related_clusters(&privacy, place, &stages, &mut predecessors).await {
+        if let Err(error) =
+            check_erasures_of_related_clusters(&privacy, place, &stages, &mut predecessors).await
+        {
             tracing::warn!(%error, "the ledgers of the clusters before this one cannot be checked");
         }
         if config.backup.is_some()
@@ -131,7 +133,7 @@ fn update_alarm(privacy: &Privacy, error: Option<&BackupError>) {
 async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier) -> Result<(), BackupError> {
     let shard = &privacy.shard;
     let key = shard.node.config.ledger_key_file().map(read_key).transpose()?;
-    let is_reserved = shard.check_location(place).await?;
+    let is_reserved = shard.check_backup_location(place).await?;
     // Read the log clock first, so that the view is at least as new as that time.
     let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());
@@ -157,7 +159,7 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
     // With scheduled backups, the log archiver reserves the backup location instead, after it has
     // compared the archive with this node's log.
     if !is_reserved && shard.node.config.backup.is_none() {
-        shard.reserve_location(place).await?;
+        shard.reserve_backup_location(place).await?;
     }
     Ok(())
 }
@@ -165,7 +167,7 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
 /// Copies the erasure ledger a last time when a node shuts down, whether it leads or not.
 pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<(), BackupError> {
     let config = &shard.node.config;
-    shard.check_location(place).await?;
+    shard.check_backup_location(place).await?;
     if !shard.has(Feature::Erasures) {
         return Ok(());
     }

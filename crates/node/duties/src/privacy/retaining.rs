@@ -201,7 +201,11 @@ fn is_at_daily_limit(rules: &Retention, progress: &Retaining) -> bool {
 }
 
 /// Counts an account change against its daily limit, unless the limit is reached.
-fn try_count_against_daily_limit(rules: &Retention, progress: &mut Retaining, change: &accounts::Privacy) -> bool {
+fn try_count_against_daily_limit(
+    rules: &Retention,
+    progress: &mut Retaining,
+    change: &accounts::Privacy,
+) -> bool {
     let (used, limit) = match (change, rules.attribute_removals_per_day_max) {
         (accounts::Privacy::ExpireAttributes, limit @ 1..) => (&mut progress.attribute_removals, limit),
         _ => (&mut progress.changed, rules.accounts_per_day_max),

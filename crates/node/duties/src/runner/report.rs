@@ -71,7 +71,8 @@ impl TaskReport {
         self.round.ratio = ratio.or(self.round.ratio);
         // One successful step does not mark the task as healthy again, because each round may
         // restart, take some steps, and fail at the same row.
-        self.failing.take_if(|(_, last)| last.elapsed() > FAILING_TIME_UNTIL_STUCK);
+        self.failing
+            .take_if(|(_, last)| last.elapsed() > FAILING_TIME_UNTIL_STUCK);
     }
 
     pub(super) fn fail(&mut self, failure: Failure, time: Millis) {

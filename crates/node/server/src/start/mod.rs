@@ -224,7 +224,10 @@ impl NodeHandle {
 
     /// Installs the function with which operators change the log level of the process. The function
     /// gets a level as in the setting `log.level`, and returns an error if it cannot use it.
-    pub fn install_log_level_setter(&self, change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static) {
+    pub fn install_log_level_setter(
+        &self,
+        change: impl Fn(&str) -> Result<(), String> + Send + Sync + 'static,
+    ) {
         self.observer.log_level.install_setter(Box::new(change));
     }
 

@@ -289,21 +289,21 @@ async fn a_bad_token_is_refused_and_audited_with_its_cause_even_beside_a_good_ce
     let (channel, claims) = (world.client_port(1, "ops"), issuer.claims(json!({})));
     let good = SIGNING_KEY.sign(&claims);
     world.wait_for_result("ok", &channel, &good).await;
-    let forged = IssuerKey(2).sign_with(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
+    let forged = IssuerKey(2).sign_with_header(&json!({ "alg": "EdDSA", "kid": "1" }), &claims);
     let table = [
         ("format", "no-jwt".to_owned()),
         (
             "format",
-            SIGNING_KEY.sign_with(&json!({ "alg": "EdDSA", "crit": ["b64"] }), &claims),
+            SIGNING_KEY.sign_with_header(&json!({ "alg": "EdDSA", "crit": ["b64"] }), &claims),
         ),
         ("size", issuer.token(json!({ "groups": "x".repeat(10_000) }))),
         (
             "algorithm",
-            SIGNING_KEY.sign_with(&json!({ "alg": "none" }), &claims),
+            SIGNING_KEY.sign_with_header(&json!({ "alg": "none" }), &claims),
         ),
         (
             "algorithm",
-            SIGNING_KEY.sign_with(&json!({ "alg": "HS256", "kid": "1" }), &claims),
+            SIGNING_KEY.sign_with_header(&json!({ "alg": "HS256", "kid": "1" }), &claims),
         ),
         ("issuer", issuer.token(json!({ "iss": "https://other.example" }))),
         ("audience", issuer.token(json!({ "aud": "other" }))),

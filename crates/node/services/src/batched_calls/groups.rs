@@ -61,7 +61,11 @@ pub(super) fn start_point_read_groups<'b, M: PointRead + prost::Name>(
         };
         let at = groups.iter().position(|one| one.accepts(&common, call.timeout));
         let at = at.unwrap_or_else(|| {
-            groups.push(PointReadGroup::new(common, call.timeout, std::mem::take(&mut capacity)));
+            groups.push(PointReadGroup::new(
+                common,
+                call.timeout,
+                std::mem::take(&mut capacity),
+            ));
             groups.len() - 1
         });
         let group = &mut groups[at];
@@ -115,7 +119,7 @@ impl<M: PointRead> PointReadGroup<M> {
             );
             batch.outbox.take_should_yield()
         };
-        let work = reads::after_barrier(
+        let work = reads::with_barrier_result(
             passed,
             point_reads::answer_all(call_group, &self.messages, &mut reply),
         );

@@ -7,7 +7,7 @@
 
 use holdfast_markers::planted;
 use holdfast_node_shard::SHARD;
-use holdfast_node_shard::purged::KnownRealm;
+use holdfast_node_shard::purged::LiveOrPurgedRealm;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::Consumer;
 use holdfast_storage::schema::ledger;
@@ -38,13 +38,13 @@ pub(super) enum MissedPurge {
 
 pub(super) fn confirmed_purge_progress(
     view: &dyn View,
-    realm: &KnownRealm,
+    realm: &LiveOrPurgedRealm,
     consumer: &Consumer,
     cursor: &Cursor,
 ) -> Result<ConfirmedPurgeProgress, EngineError> {
     let through = match realm {
-        KnownRealm::Present(_) => timestamp_at_position(view, &cursor.position)?,
-        KnownRealm::Purged(purged)
+        LiveOrPurgedRealm::Present(_) => timestamp_at_position(view, &cursor.position)?,
+        LiveOrPurgedRealm::Purged(purged)
             if cursor.position.is_of_purged_realm() && cursor.position.accounts.is_complete() =>
         {
             let is_inherited = purged.entry <= ledger::stages(view)?.value.inherited;
@@ -58,7 +58,7 @@ pub(super) fn confirmed_purge_progress(
         }
         // The change log has no event for the purge of a realm, so a cursor proves progress only up
         // to just before that purge.
-        KnownRealm::Purged(purged) => {
+        LiveOrPurgedRealm::Purged(purged) => {
             timestamp_at_position(view, &cursor.position)?.min(stamp_before(purged.stamp))
         }
     };

@@ -10,7 +10,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::access::disclosure::DisclosesAccounts;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::lookup_cache::CallFields;
+use holdfast_node_shard::lookup_cache::UncachedResponseFields;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
 use holdfast_node_write::feature_level::require_available;
 use holdfast_storage::engine::{EngineError, ReadFootprint, View};
@@ -120,7 +120,7 @@ pub(crate) struct ReadContext<'a> {
     /// The consistency token of all answers.
     pub(crate) token: Bytes,
     check_time: OnceLock<Millis>,
-    call_fields: OnceLock<CallFields>,
+    call_fields: OnceLock<UncachedResponseFields>,
 }
 
 pub(super) type PendingQueryRead<Q> = Reading<Result<Result<<Q as Query>::Rows, EngineError>, Failure>>;
@@ -162,9 +162,9 @@ impl<'a> ReadContext<'a> {
 
     /// The per-call fields that are added to a cached response: the consistency token and the check
     /// time.
-    pub(crate) fn call_fields(&self) -> &CallFields {
+    pub(crate) fn call_fields(&self) -> &UncachedResponseFields {
         self.call_fields
-            .get_or_init(|| CallFields::new(&self.token, &timestamp(self.check_time())))
+            .get_or_init(|| UncachedResponseFields::new(&self.token, &timestamp(self.check_time())))
     }
 
     pub(super) fn begin<Q: Query>(&self, query: &Q) -> Result<InMemoryReadOutcome<Q>, Failure> {

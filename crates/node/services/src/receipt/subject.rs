@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_accounts::{Versioned, View as _, find_final_survivor};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_shard::purged::KnownRealm;
+use holdfast_node_shard::purged::LiveOrPurgedRealm;
 use holdfast_node_shard::{Shard, rules};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
@@ -60,8 +60,8 @@ impl SubjectLookup<'_> {
         result.map_err(|error| self.shard.stop_on_unreadable_row(&error))
     }
 
-    fn newest_realm(&self) -> Result<KnownRealm, Failure> {
-        KnownRealm::find(
+    fn newest_realm(&self) -> Result<LiveOrPurgedRealm, Failure> {
+        LiveOrPurgedRealm::find(
             self.shard,
             self.view,
             (self.realm, None),
@@ -109,7 +109,7 @@ impl SubjectLookup<'_> {
     /// The receipt subject for this account ID. If several realms have had this name, uses the
     /// newest one that contained the account.
     pub(super) async fn account_subject(&self, id: &AccountId) -> Result<ReceiptSubject, Failure> {
-        if let KnownRealm::Present(realm) = self.newest_realm()? {
+        if let LiveOrPurgedRealm::Present(realm) = self.newest_realm()? {
             let person =
                 self.read_rows(|view| find_final_survivor(&self.shard.rows(view, realm.clone()), id));
             if let Some(person) = person.await? {

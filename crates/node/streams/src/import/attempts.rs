@@ -110,7 +110,7 @@ impl ItemSender {
         let calls = &*self.calls;
         let call = self.call_with_deadline(Deadline::after(ITEM_RETRY_WINDOW));
         proposal::leader_term(&calls.shard).ok()?;
-        let _step_permit = calls.node.budget.try_permit_to_prepare()?;
+        let _step_permit = calls.node.budget.try_permit_to_prepare_next_step()?;
         access::admit(&calls.shard, ImportSteps::CALLERS, &call)
             .await
             .ok()?;
@@ -138,7 +138,9 @@ impl ItemSender {
             let index = next.index;
             let first = match self.send_once(&steps, give_up).await {
                 Ok(first) => first.results,
-                Err(failure) if self.is_finished_with_expired_id(index, &failure) => vec![expired_result(index)],
+                Err(failure) if self.is_finished_with_expired_id(index, &failure) => {
+                    vec![expired_result(index)]
+                }
                 Err(failure) if self.is_retryable(&failure, give_up) => {
                     pause_before_retry().await;
                     continue;

@@ -130,7 +130,8 @@ async fn execute_in_one_entry(
     }
     let answers = execute_all(calls, requests, call, permit, Box::pin(turn)).await?;
     let results = indexes.into_iter().zip(answers);
-    let results = results.map(|(index, answer)| final_item_result(index, answer.map(|(_, done)| done), options));
+    let results =
+        results.map(|(index, answer)| final_item_result(index, answer.map(|(_, done)| done), options));
     Ok(results.collect())
 }
 

@@ -74,7 +74,9 @@ impl ItemSender {
         let result = loop {
             match self.send_once(&step, give_up).await {
                 Ok(result) => break result,
-                Err(failure) if self.is_finished_with_expired_id(index, &failure) => break expired_result(index),
+                Err(failure) if self.is_finished_with_expired_id(index, &failure) => {
+                    break expired_result(index);
+                }
                 Err(failure) if self.is_retryable(&failure, give_up) => pause_before_retry().await,
                 Err(failure) => {
                     return ItemResults {

@@ -74,7 +74,10 @@ impl ExecuteOnLeader<Streams> for ImportCheckpoint {
                 let window_ms = realm.config.request_window_ms;
                 let before = found.as_ref().map(|found| &found.value);
                 import::require_unchanged_mode(before.and_then(|before| before.mode), mode)?;
-                import::require_unchanged_restore(before.and_then(|before| before.restore), self.restore)?;
+                import::require_unchanged_restore_flag(
+                    before.and_then(|before| before.restore),
+                    self.restore,
+                )?;
                 let progress = apply_checkpoint(before, options.import_id, &self, now, window_ms);
                 if before.is_some_and(|before| is_same_progress(before, &progress)) {
                     return Ok(WriteDecision::keep(progress));

@@ -86,7 +86,8 @@ impl Feed {
         let next = log.changes_from(self.position.index, self.position.sequence);
         let found = next.take(ROWS_PER_STEP).collect::<Result<Vec<_>, _>>()?;
         let were_last = found.len() < ROWS_PER_STEP;
-        let accounts = self.read_accounts_of_changes(&found, &RowView::new(view.clone(), self.realm.clone()))?;
+        let accounts =
+            self.read_accounts_of_changes(&found, &RowView::new(view.clone(), self.realm.clone()))?;
         for row in found {
             if self.is_full() {
                 return Ok(false);

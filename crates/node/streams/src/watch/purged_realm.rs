@@ -11,7 +11,7 @@ use holdfast_accounts::ChangeKind;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::purged::KnownRealm;
+use holdfast_node_shard::purged::LiveOrPurgedRealm;
 use holdfast_node_shard::{SHARD, Shard, reads};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer;
@@ -43,7 +43,7 @@ pub(super) async fn send_purges(
     outbox: &Outbox<v1::WatchAccountsResponse>,
 ) -> Result<(), Failure> {
     let shard = &streams.shard;
-    let KnownRealm::Purged(realm) = subscription.realm(shard, call)? else {
+    let LiveOrPurgedRealm::Purged(realm) = subscription.realm(shard, call)? else {
         return Err(Failure::new(
             Reason::RealmNotFound,
             "the realm was purged, and a new one has its name",

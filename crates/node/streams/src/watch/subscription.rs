@@ -2,7 +2,7 @@
 
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
-use holdfast_node_shard::purged::KnownRealm;
+use holdfast_node_shard::purged::LiveOrPurgedRealm;
 use holdfast_node_shard::reads::FreshView;
 use holdfast_node_shard::{SHARD, Shard};
 use holdfast_storage::engine::EngineError;
@@ -12,7 +12,9 @@ use holdfast_types::{
     FieldViolation, Millis, Realm, RealmId, RealmNumber, Rejection, Role, SnapshotDelivery, Stamp,
     StreamPosition,
 };
-use holdfast_wire::convert::changes::{CURSOR_FIELD, Filter, Start, TOKEN_FIELD, WatchAccounts};
+use holdfast_wire::convert::changes::{
+    CONSISTENCY_TOKEN_FIELD_NAME, CURSOR_FIELD, Filter, Start, WatchAccounts,
+};
 use holdfast_wire::status::{Problem, Reason};
 
 use super::feed::Feed;
@@ -48,7 +50,7 @@ impl Subscription {
             _ => None,
         };
         let meant = (&watch.realm, cursor.as_ref().map(|cursor| cursor.realm));
-        let known = KnownRealm::find(shard, &fresh.view, meant, (&call.caller, &[Role::Pipeline]))?;
+        let known = LiveOrPurgedRealm::find(shard, &fresh.view, meant, (&call.caller, &[Role::Pipeline]))?;
         let number = known.number();
         let is_registered = !watch.consumer.is_empty()
             && consumer::read(&*fresh.view, number, &watch.consumer)
@@ -71,7 +73,7 @@ impl Subscription {
             include_accounts: watch.include_accounts,
             consumer: watch.consumer,
         };
-        let KnownRealm::Present(realm) = known else {
+        let LiveOrPurgedRealm::Present(realm) = known else {
             let begun = cursor
                 .map(|cursor| cursor.position)
                 .filter(StreamPosition::is_of_purged_realm);
@@ -113,9 +115,9 @@ impl Subscription {
     }
 
     /// The current state of the stream's realm. Fails if the caller may no longer watch it.
-    pub(super) fn realm(&self, shard: &Shard, call: &Call) -> Result<KnownRealm, Failure> {
+    pub(super) fn realm(&self, shard: &Shard, call: &Call) -> Result<LiveOrPurgedRealm, Failure> {
         let meant = (&self.name, Some(self.number));
-        KnownRealm::find(
+        LiveOrPurgedRealm::find(
             shard,
             &shard.group.view(),
             meant,
@@ -163,7 +165,7 @@ fn first_position(
             let belongs = token.cluster == shard.node.cluster_id_prefix()
                 && token.shard == SHARD
                 && token.realm == realm.number;
-            check_position_origin(TOKEN_FIELD, belongs, token.index < next)?;
+            check_position_origin(CONSISTENCY_TOKEN_FIELD_NAME, belongs, token.index < next)?;
             with(token.index + 1, SnapshotDelivery::All)
         }
         Start::Cursor(cursor) => cursor.position,

@@ -89,7 +89,7 @@ impl Claims {
                 ),
             ));
         }
-        if !issuer.names_by_email() {
+        if !issuer.names_callers_by_email() {
             return Ok(Caller::new(caller));
         }
         // Many issuers let people enter any email address, so it must be verified. Some issuers

@@ -86,7 +86,9 @@ impl Issuer {
             wanted: Notify::new(),
         };
         let checked = match &section.keys_file {
-            Some(file) => fetching::read_key_set_file(file).and_then(|set| issuer.replace_keys(&set, Millis(0))),
+            Some(file) => {
+                fetching::read_key_set_file(file).and_then(|set| issuer.replace_keys(&set, Millis(0)))
+            }
             None => fetching::key_set_or_discovery_url(section).map(drop),
         };
         checked.map_err(|why| format!("issuer {}: {why}", section.name))?;

@@ -72,8 +72,13 @@ impl ItemDependencies {
 fn conflict_keys(item: &v1::ImportItem) -> Vec<u64> {
     let account = (!item.account_id.is_empty()).then(|| hash_key(lowercase_alphanumerics(&item.account_id)));
     let identifiers = item.account.iter().flat_map(|account| &account.identifiers);
-    let identifiers =
-        identifiers.map(|one| hash_key((one.kind, lowercase_alphanumerics(&one.issuer), lowercase_alphanumerics(&one.value))));
+    let identifiers = identifiers.map(|one| {
+        hash_key((
+            one.kind,
+            lowercase_alphanumerics(&one.issuer),
+            lowercase_alphanumerics(&one.value),
+        ))
+    });
     account.into_iter().chain(identifiers).collect()
 }
 

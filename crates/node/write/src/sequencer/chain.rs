@@ -48,7 +48,9 @@ impl InFlightEntries {
         // An entry with bulk work is not delayed: that work sends no more requests until this entry
         // is applied.
         let may_wait = self.outcomes.is_empty() && !entry.is_full() && !entry.has_bulk_work();
-        self.pace.delayed_until(entry.evaluation_count()).filter(|_| may_wait)
+        self.pace
+            .delayed_until(entry.evaluation_count())
+            .filter(|_| may_wait)
     }
 
     /// Appends a proposed entry that holds the requests of `calls` client calls. The returned

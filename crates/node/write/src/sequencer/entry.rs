@@ -327,7 +327,9 @@ impl<'c> Entry<'c> {
                 self.writer.shard.stop_on_unreadable_row(&error);
                 return rows.finish(Err(preparation::unreadable_rows_error()));
             }
-            Ok(None) => return preparation::fetch_rows_and_requeue(self.writer, QueueItem::RawMutation(rows)),
+            Ok(None) => {
+                return preparation::fetch_rows_and_requeue(self.writer, QueueItem::RawMutation(rows));
+            }
             _ if mutation.request_birth.is_some_and(|birth| birth < floor) => Reply::RequestExpired { floor },
             Ok(Some(Some(guard))) => Reply::GuardFailed { guard },
             Ok(Some(None)) => {

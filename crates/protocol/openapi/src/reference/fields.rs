@@ -59,7 +59,11 @@ fn enum_section(choices: &EnumDescriptor) -> String {
     let about = comment_paragraphs(&file, choices.path());
     let mut section = format!("{about}\n\n| value | meaning |\n|---|---|\n");
     for value in choices.values() {
-        section += &format!("| `{}` | {} |\n", value.name(), comment_table_cell(&file, value.path()));
+        section += &format!(
+            "| `{}` | {} |\n",
+            value.name(),
+            comment_table_cell(&file, value.path())
+        );
     }
     section
 }

@@ -48,7 +48,11 @@ fn find_enum(api: &DescriptorPool, name: &str) -> Result<EnumDescriptor, String>
 
 /// A sorted list of links, and a section for each value. The sections keep the order of the
 /// protocol file, because some comments refer to the one above.
-fn enum_value_sections(choices: &EnumDescriptor, prefix: &str, advice: &[(&str, &str)]) -> Result<String, String> {
+fn enum_value_sections(
+    choices: &EnumDescriptor,
+    prefix: &str,
+    advice: &[(&str, &str)],
+) -> Result<String, String> {
     const ADVICE_FILE: &str = "crates/protocol/openapi/src/reference/advice.rs";
     let is_unknown = |name: &str| choices.get_value_by_name(&format!("{prefix}{name}")).is_none();
     if let Some((name, _)) = advice.iter().find(|(name, _)| is_unknown(name)) {

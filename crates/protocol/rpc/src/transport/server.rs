@@ -17,7 +17,8 @@ use crate::codegen::{BoxMessageStream, RequestExt, Service};
 use crate::connection::{Connection, KeepAlive, Side};
 use crate::network::{self, MessageKind};
 use crate::pipe::{
-    Call, RequestBody, ResponseFrame, await_arrival, request_as_received, transmitted_response, transmitted_status,
+    Call, RequestBody, ResponseFrame, await_arrival, request_as_received, transmitted_response,
+    transmitted_status,
 };
 use crate::{Request, Response, Status};
 

@@ -249,13 +249,13 @@ pub fn to_message(rules: &AccessRules) -> v1::Access {
         realm_rules: rules
             .realm_roles
             .iter()
-            .flat_map(|(caller, realms)| realms.iter().map(|one| realm_rule(caller, one)))
+            .flat_map(|(caller, realms)| realms.iter().map(|one| realm_rule_to_message(caller, one)))
             .collect(),
     }
 }
 
 /// Converts the roles of a caller in one realm, for a response.
-pub fn realm_rule(caller: &str, (realm, roles): (&RealmId, &BTreeSet<Role>)) -> v1::RealmRule {
+pub fn realm_rule_to_message(caller: &str, (realm, roles): (&RealmId, &BTreeSet<Role>)) -> v1::RealmRule {
     v1::RealmRule {
         caller: caller.to_owned(),
         realm: realm_name(realm),

@@ -351,7 +351,11 @@ fn read_verification(
     match v1::VerificationState::try_from(message.state) {
         Ok(v1::VerificationState::Verified) => {
             let time = match message.verify_time {
-                Some(timestamp) => Some(time::read_timestamp_ms(check, &format!("{path}.verify_time"), timestamp)?),
+                Some(timestamp) => Some(time::read_timestamp_ms(
+                    check,
+                    &format!("{path}.verify_time"),
+                    timestamp,
+                )?),
                 None => None,
             };
             Some(NewVerification::Verified {

@@ -38,7 +38,7 @@ const FILTER_FIELDS_MAX: usize = 1_000;
 /// The request field that the error names if a cursor belongs to another cluster.
 pub const CURSOR_FIELD: &str = "cursor";
 /// The request field that the error names if a consistency token belongs to another cluster.
-pub const TOKEN_FIELD: &str = "consistency_token";
+pub const CONSISTENCY_TOKEN_FIELD_NAME: &str = "consistency_token";
 
 /// A parsed WatchAccounts request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub enum Start {
     /// cluster, and reports [`CURSOR_FIELD`] if not.
     Cursor(Cursor),
     /// The stream begins after the position of this token. The node checks that the token belongs
-    /// to this cluster, and reports [`TOKEN_FIELD`] if not.
+    /// to this cluster, and reports [`CONSISTENCY_TOKEN_FIELD_NAME`] if not.
     Token(ConsistencyToken),
     /// The stream begins with the first change at or after this time.
     Time(Millis),
@@ -210,7 +210,7 @@ fn read_stream_start(
             .ok(),
         Some(Asked::ConsistencyToken(bytes)) => ConsistencyToken::decode(&bytes)
             .map(Start::Token)
-            .map_err(|wrong| check.wrong(TOKEN_FIELD, wrong.to_string()))
+            .map_err(|wrong| check.wrong(CONSISTENCY_TOKEN_FIELD_NAME, wrong.to_string()))
             .ok(),
         Some(Asked::StartTime(time)) => time::read_timestamp_ms(check, "start_time", time).map(Start::Time),
         Some(Asked::Snapshot(_)) => Some(Start::Snapshot),
@@ -346,7 +346,9 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
         caller: change
             .caller
             .map_or_else(String::new, |caller| caller.as_str().to_owned()),
-        identifier_kinds: kinds.map(|kind| accounts::identifier_kind_to_message(kind).into()).collect(),
+        identifier_kinds: kinds
+            .map(|kind| accounts::identifier_kind_to_message(kind).into())
+            .collect(),
         context: Some(v1::RequestContext {
             actor: change.actor.actor,
             reason: change.actor.reason,

@@ -23,7 +23,12 @@ impl Check {
 
     /// Reads the element at index `at` of a list, and prefixes its violations with the element's
     /// path.
-    pub(super) fn read_list_element<T>(&mut self, list: &str, at: usize, read: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn read_list_element<T>(
+        &mut self,
+        list: &str,
+        at: usize,
+        read: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         let first = self.violations.len();
         let value = read(self);
         for violation in &mut self.violations[first..] {

@@ -162,7 +162,7 @@ pub fn list_credentials(message: v1::ListCredentialsRequest) -> Result<ListCrede
 
 /// How a `GetLoginRecord` request selects its account.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LoginAccount {
+pub enum LoginAccountSelector {
     /// The account with the identifier that a person typed.
     Typed(LoginName),
     /// An account whose ID the caller already knows.
@@ -177,7 +177,7 @@ pub struct GetLoginRecord {
     /// The realm that the request addresses.
     pub realm: RealmId,
     /// The account that the request addresses.
-    pub account: LoginAccount,
+    pub account: LoginAccountSelector,
     /// The kinds of credential to return.
     pub kinds: BTreeSet<CredentialKind>,
     /// The account fields to return. `None` if the response omits the account.
@@ -227,7 +227,7 @@ fn reject_identifier_fields(check: &mut Check, message: &v1::GetLoginRecordReque
 fn parse_passkey_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
-) -> Option<(RealmId, LoginAccount)> {
+) -> Option<(RealmId, LoginAccountSelector)> {
     reject_identifier_fields(check, message, "passkey_raw_id");
     if message.passkey_raw_id.len() > PASSKEY_ID_BYTES_MAX {
         check.wrong(
@@ -236,14 +236,17 @@ fn parse_passkey_selector(
         );
     }
     let realm = check.realm_name("parent", &message.parent)?;
-    Some((realm, LoginAccount::Passkey(message.passkey_raw_id.to_vec())))
+    Some((
+        realm,
+        LoginAccountSelector::Passkey(message.passkey_raw_id.to_vec()),
+    ))
 }
 
 /// Parses the realm and the account from a request's `name`.
 fn parse_name_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
-) -> Option<(RealmId, LoginAccount)> {
+) -> Option<(RealmId, LoginAccountSelector)> {
     reject_identifier_fields(check, message, "name");
     if !message.passkey_raw_id.is_empty() {
         check.wrong("passkey_raw_id", "must be left out if `name` is set");
@@ -252,14 +255,14 @@ fn parse_name_selector(
     if !message.parent.is_empty() && check.realm_name("parent", &message.parent)? != realm {
         check.wrong("name", "is not in the realm named by `parent`");
     }
-    Some((realm, LoginAccount::Known(account)))
+    Some((realm, LoginAccountSelector::Known(account)))
 }
 
 /// Reads the realm and the account of a request with an `identifier`.
 fn parse_identifier_selector(
     check: &mut Check,
     message: &v1::GetLoginRecordRequest,
-) -> Option<(RealmId, LoginAccount)> {
+) -> Option<(RealmId, LoginAccountSelector)> {
     let realm = check.realm_name("parent", &message.parent);
     if message.identifier.is_empty() {
         check.wrong(
@@ -290,7 +293,7 @@ fn parse_identifier_selector(
         issuer: message.issuer.clone(),
         value,
     };
-    Some((realm?, LoginAccount::Typed(name)))
+    Some((realm?, LoginAccountSelector::Typed(name)))
 }
 
 fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<CredentialKind> {

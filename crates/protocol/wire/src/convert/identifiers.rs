@@ -1,6 +1,6 @@
 //! Converts the requests of IdentifierService, and the result of CheckIdentifier.
 
-use holdfast_accounts::limits::VERIFICATION_CODE_MS;
+use holdfast_accounts::limits::VERIFICATION_CODE_LIFETIME_RANGE_MS;
 use holdfast_accounts::{
     Availability, IdentifierOperation, IdentifierRef, NewVerificationCode, Operation, Redemption,
     recorded_request_id,
@@ -9,7 +9,7 @@ use holdfast_types::{AccountId, CodePurpose, CredentialId, RealmId, Rejection, S
 
 use super::accounts::{account_name, read_identifier_ref};
 use super::check::Check;
-use super::mutations::{WriteRequest, build_request_with_read_mask, build_request};
+use super::mutations::{WriteRequest, build_request, build_request_with_read_mask};
 use super::reads::{Freshness, read_freshness};
 use super::realms::read_bounded_ms;
 use super::time;
@@ -102,7 +102,10 @@ pub fn create_verification_code(
     let lifetime_ms = match message.ttl {
         None => Some(DEFAULT_CODE_TTL_MS),
         ttl => {
-            let (least, most) = (*VERIFICATION_CODE_MS.start(), *VERIFICATION_CODE_MS.end());
+            let (least, most) = (
+                *VERIFICATION_CODE_LIFETIME_RANGE_MS.start(),
+                *VERIFICATION_CODE_LIFETIME_RANGE_MS.end(),
+            );
             read_bounded_ms(&mut check, "ttl", ttl, least, most)
         }
     };

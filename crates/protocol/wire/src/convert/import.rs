@@ -6,8 +6,8 @@
 //! *birth*, which the node chooses, because an import may take longer than the request window.
 
 use holdfast_accounts::{
-    ImportEdit, ImportMode, ImportedCredential, ImportedSecrets, MirrorRequest, NewAccount, Operation,
-    SourceRow, credential_violations,
+    ExistingAccountEdit, ImportMode, ImportedCredential, ImportedSecrets, MirrorRequest, NewAccount,
+    Operation, SourceRow, credential_violations,
 };
 use holdfast_types::{Actor, CredentialId, FieldViolation, Millis, RealmId, Rejection, RequestId};
 
@@ -15,7 +15,7 @@ use super::accounts::read_new_account;
 use super::batch::violation_to_message;
 use super::check::{Check, optional_etag};
 use super::credentials::read_new_credential;
-use super::mutations::{AccountChoice, WriteRequest};
+use super::mutations::{TargetAccount, WriteRequest};
 use super::read_mask::ReadMask;
 use super::restore;
 use crate::status::Problem;
@@ -114,7 +114,7 @@ pub fn require_unchanged_mode(begun: Option<ImportMode>, now: Option<ImportMode>
 }
 
 /// Rejects a resumed import whose `restore` differs from the value it began with.
-pub fn require_unchanged_restore(begun: Option<bool>, now: Option<bool>) -> Result<(), Rejection> {
+pub fn require_unchanged_restore_flag(begun: Option<bool>, now: Option<bool>) -> Result<(), Rejection> {
     let mut check = Check::new();
     if let (Some(begun), Some(now)) = (begun, now)
         && begun != now
@@ -170,7 +170,7 @@ pub fn item(
         Some(WriteRequest {
             mask: ReadMask::default(),
             realm: options.realm.clone(),
-            account: AccountChoice::new(account?, lasting_id),
+            account: TargetAccount::new(account?, lasting_id),
             request_id: item_request_id(import_id, index, birth),
             actor: Actor {
                 import: Some(import_id),
@@ -231,7 +231,7 @@ fn read_operation(
     }
     Some(Operation::Import {
         mode: options.mode,
-        edit: ImportEdit {
+        edit: ExistingAccountEdit {
             etag: optional_etag(item.etag),
             remove_attributes: item.remove_attributes.into_iter().collect(),
         },

@@ -36,7 +36,8 @@ impl Check {
     /// the collection, it stands for the realm itself, or for the account that owns the item's
     /// unique key.
     pub(super) fn item_name(&mut self, field: &str, name: &str) -> Option<(RealmId, ItemKey)> {
-        let parts = split_item_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
+        let parts =
+            split_item_name(name).and_then(|(named, rest)| Some((named, rest?.strip_prefix("items/")?)));
         let Some((named, key)) = parts else {
             self.wrong(
                 field,

@@ -21,9 +21,8 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
     let name = check.account_name("name", &message.name);
     let end = match message.end {
         None => Some(None),
-        Some(End::ExpireTime(time)) => {
-            time::read_timestamp_ms(&mut check, "expire_time", time).map(|time| Some(RestrictionEnd::At(time)))
-        }
+        Some(End::ExpireTime(time)) => time::read_timestamp_ms(&mut check, "expire_time", time)
+            .map(|time| Some(RestrictionEnd::At(time))),
         Some(End::Duration(duration)) => {
             read_whole_ms(&mut check, "duration", duration).map(|ms| Some(RestrictionEnd::After(ms)))
         }
@@ -284,7 +283,11 @@ pub(super) fn read_restriction(
 ) -> Option<Restriction> {
     let create_time = read_required_time(check, &format!("{path}.create_time"), restriction.create_time)?;
     let expire_time = match restriction.expire_time {
-        Some(time) => Some(time::read_timestamp_ms(check, &format!("{path}.expire_time"), time)?),
+        Some(time) => Some(time::read_timestamp_ms(
+            check,
+            &format!("{path}.expire_time"),
+            time,
+        )?),
         None => None,
     };
     Some(Restriction {

@@ -29,7 +29,7 @@ pub struct WriteRequest {
     /// The realm that the request addresses.
     pub realm: RealmId,
     /// The account that the request addresses.
-    pub account: AccountChoice,
+    pub account: TargetAccount,
     /// The idempotency key.
     pub request_id: RequestId,
     /// Who makes the request and why, as the caller states it.
@@ -42,7 +42,7 @@ pub struct WriteRequest {
 
 /// The account that a mutation changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum AccountChoice {
+pub enum TargetAccount {
     /// The caller chose the account's ID.
     Named(AccountId),
     /// The account is new, and its ID is derived from this request ID, so every retry gets the same
@@ -54,9 +54,9 @@ pub enum AccountChoice {
     OfKey(Box<ItemPlace>),
 }
 
-impl AccountChoice {
+impl TargetAccount {
     pub(super) fn new(named: Option<AccountId>, otherwise: RequestId) -> Self {
-        named.map_or(AccountChoice::Derived(otherwise), AccountChoice::Named)
+        named.map_or(TargetAccount::Derived(otherwise), TargetAccount::Named)
     }
 }
 
@@ -65,9 +65,9 @@ impl WriteRequest {
     /// must be the request's realm.
     pub fn resolve_account_id(&self, realm: &Realm, caller: &Caller) -> AccountId {
         match &self.account {
-            AccountChoice::Named(account) => account.clone(),
-            AccountChoice::OfKey(place) => placeholder_account_for_key(realm, place),
-            AccountChoice::Derived(request_id) => {
+            TargetAccount::Named(account) => account.clone(),
+            TargetAccount::OfKey(place) => placeholder_account_for_key(realm, place),
+            TargetAccount::Derived(request_id) => {
                 AccountId::derive(&realm.slot_key, realm.number, caller, *request_id)
             }
         }
@@ -102,7 +102,7 @@ pub fn create_account(message: v1::CreateAccountRequest) -> Result<WriteRequest,
         let request_id = request_id?;
         Some(WriteRequest {
             realm: realm?,
-            account: AccountChoice::new(account?, request_id),
+            account: TargetAccount::new(account?, request_id),
             request_id,
             actor,
             operation: Operation::Create(new?),
@@ -354,7 +354,7 @@ pub(super) fn build_request_with_read_mask(
         let (realm, account) = name?;
         Some(WriteRequest {
             realm,
-            account: AccountChoice::Named(account),
+            account: TargetAccount::Named(account),
             request_id: request_id?,
             actor,
             operation: operation?,

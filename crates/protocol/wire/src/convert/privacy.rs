@@ -11,7 +11,7 @@ use super::changes::is_consumer_name;
 use super::check::{Check, map_entry_path};
 use super::cursor::Cursor;
 use super::mutations::{WriteRequest, build_request};
-use super::reads::{Freshness, read_freshness, read_account_names};
+use super::reads::{Freshness, read_account_names, read_freshness};
 use super::realms::read_bounded_ms;
 use super::{collections, page, time};
 use crate::v1;
@@ -284,7 +284,7 @@ pub(super) fn read_retention(check: &mut Check, field: &str, message: &v1::Reten
             check,
             &inactive,
             Some(time),
-            holdfast_markers::sizes::INACTIVE_MS_MIN,
+            holdfast_markers::sizes::RETENTION_INACTIVITY_MS_MIN,
             RETENTION_MS_MAX,
         )
     });

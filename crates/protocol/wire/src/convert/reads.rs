@@ -26,12 +26,12 @@ pub struct Freshness {
     /// Whether the read is linearizable, or how stale it may be.
     pub mode: ReadMode,
     /// A log position that the response must reflect, whatever the mode. The node checks that the
-    /// token is from this cluster, and reports [`AT_LEAST_FIELD`] if not.
+    /// token is from this cluster, and reports [`AT_LEAST_TOKEN_FIELD`] if not.
     pub at_least: Option<ConsistencyToken>,
 }
 
 /// The request field that the error names if a consistency token belongs to another cluster.
-pub const AT_LEAST_FIELD: &str = "consistency.at_least_token";
+pub const AT_LEAST_TOKEN_FIELD: &str = "consistency.at_least_token";
 
 /// The consistency level of a read, which says what recent changes its response may miss.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -60,7 +60,7 @@ pub(super) fn read_freshness(check: &mut Check, message: Option<v1::Consistency>
     if !message.at_least_token.is_empty() {
         match ConsistencyToken::decode(&message.at_least_token) {
             Ok(token) => at_least = Some(token),
-            Err(error) => check.wrong(AT_LEAST_FIELD, error.to_string()),
+            Err(error) => check.wrong(AT_LEAST_TOKEN_FIELD, error.to_string()),
         }
     }
     Freshness { mode, at_least }
@@ -122,7 +122,11 @@ pub fn batch_get_accounts(message: v1::BatchGetAccountsRequest) -> Result<BatchG
 }
 
 /// Reads the field `names`, whose accounts must be in this realm.
-pub(super) fn read_account_names(check: &mut Check, realm: Option<&RealmId>, names: &[String]) -> Vec<AccountId> {
+pub(super) fn read_account_names(
+    check: &mut Check,
+    realm: Option<&RealmId>,
+    names: &[String],
+) -> Vec<AccountId> {
     let count = names.len();
     if count == 0 || count > BATCH_NAMES_MAX {
         check.wrong(

@@ -8,7 +8,7 @@ use holdfast_types::{Actor, RealmId, Rejection, Usage};
 use super::check::Check;
 use super::opaque;
 use super::reads::{Freshness, read_freshness, read_page_size};
-use super::realms::{NewRules, read_bounded_ms};
+use super::realms::{RuleUpdates, read_bounded_ms};
 use super::update_mask::read_update_paths;
 use crate::v1;
 
@@ -98,7 +98,7 @@ fn build_realm_change<T>(
 /// and the rules that override the copied ones.
 pub fn create_realm(
     message: v1::CreateRealmRequest,
-) -> Result<RealmChange<(Option<RealmId>, NewRules)>, Rejection> {
+) -> Result<RealmChange<(Option<RealmId>, RuleUpdates)>, Rejection> {
     let mut check = Check::new();
     let realm = check.required("realm", message.realm).unwrap_or_default();
     let name = check.realm_name("realm.name", &realm.name);
@@ -112,7 +112,7 @@ pub fn create_realm(
             "is empty, so the rules in `realm.config` would be ignored; name them here",
         );
     }
-    let rules = NewRules::read(&mut check, &paths, &config);
+    let rules = RuleUpdates::read(&mut check, &paths, &config);
     build_realm_change(
         check,
         name,

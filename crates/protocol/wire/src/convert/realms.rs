@@ -44,7 +44,10 @@ const PATHS_UNKNOWN_TO_OLD_RELEASES: [(&str, UsesRuleFn); 4] = [
 
 /// If the request uses a collection rule that earlier releases lack, adds a mask path that makes
 /// them reject it. Otherwise they would ignore the rule, and declare the collection without it.
-pub fn add_new_rule_paths(realm: Option<&v1::Realm>, mask: Option<&mut prost_types::FieldMask>) {
+pub fn add_paths_unknown_to_old_releases(
+    realm: Option<&v1::Realm>,
+    mask: Option<&mut prost_types::FieldMask>,
+) {
     let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
         return;
     };
@@ -59,7 +62,10 @@ pub fn add_new_rule_paths(realm: Option<&v1::Realm>, mask: Option<&mut prost_typ
 /// The violation for a field of a collection's rules.
 pub fn collection_violation(collection: &str, field: &str, why: &str) -> FieldViolation {
     FieldViolation::new(
-        format!("{}.{field}", map_entry_path("realm.config.collections", collection)),
+        format!(
+            "{}.{field}",
+            map_entry_path("realm.config.collections", collection)
+        ),
         why,
     )
 }
@@ -151,12 +157,12 @@ pub struct UpdateRealm {
     /// Who makes the request and why, as the caller states it.
     pub actor: Actor,
     /// The rules that change.
-    pub rules: NewRules,
+    pub rules: RuleUpdates,
 }
 
 /// The realm rules that a request changes, with their new values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NewRules(Vec<RuleUpdate>);
+pub struct RuleUpdates(Vec<RuleUpdate>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RuleUpdate {
@@ -185,7 +191,7 @@ enum RuleUpdate {
     Retention(Retention),
 }
 
-impl NewRules {
+impl RuleUpdates {
     /// Reads the rules that a mask names.
     pub(super) fn read(check: &mut Check, paths: &[(usize, String)], config: &v1::RealmConfig) -> Self {
         let read = |(at, path): &(usize, String)| {
@@ -193,14 +199,19 @@ impl NewRules {
         };
         let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS_PATH);
         let rules = paths.iter().filter(|(_, path)| {
-            !has_collections || PATHS_UNKNOWN_TO_OLD_RELEASES.iter().all(|(insisted, _)| path != insisted)
+            !has_collections
+                || PATHS_UNKNOWN_TO_OLD_RELEASES
+                    .iter()
+                    .all(|(insisted, _)| path != insisted)
         });
-        NewRules(rules.filter_map(read).collect())
+        RuleUpdates(rules.filter_map(read).collect())
     }
 
     /// Whether the new rules include the collections.
     pub fn has_collections(&self) -> bool {
-        self.0.iter().any(|rule| matches!(rule, RuleUpdate::Collections(..)))
+        self.0
+            .iter()
+            .any(|rule| matches!(rule, RuleUpdate::Collections(..)))
     }
 
     /// The rules after the change.
@@ -213,7 +224,9 @@ impl NewRules {
                 RuleUpdate::RequestWindowMs(ms) => config.request_window_ms = ms,
                 RuleUpdate::MaxRecordBytes(bytes) => config.max_record_bytes = bytes,
                 RuleUpdate::Unverified(policy) => config.unverified = policy,
-                RuleUpdate::EmailLocalPartCaseInsensitive(yes) => config.email_local_part_case_insensitive = yes,
+                RuleUpdate::EmailLocalPartCaseInsensitive(yes) => {
+                    config.email_local_part_case_insensitive = yes
+                }
                 RuleUpdate::DefaultPhoneRegion(region) => config.default_phone_region = region,
                 RuleUpdate::ChangeRetentionMs(ms) => config.change_retention_ms = ms,
                 RuleUpdate::ChangeLogBytesMax(bytes) => config.change_log_bytes_max = bytes,
@@ -248,9 +261,12 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     let config = check.required("realm.config", realm.config).unwrap_or_default();
     let paths = read_update_paths(&mut check, message.update_mask);
     if paths.as_ref().is_some_and(Vec::is_empty) {
-        check.wrong("update_mask", format!("must name at least one of {UPDATE_MASK_PATHS}"));
+        check.wrong(
+            "update_mask",
+            format!("must name at least one of {UPDATE_MASK_PATHS}"),
+        );
     }
-    let rules = NewRules::read(&mut check, &paths.unwrap_or_default(), &config);
+    let rules = RuleUpdates::read(&mut check, &paths.unwrap_or_default(), &config);
     if message.etag.is_empty() {
         check.wrong(
             "etag",
@@ -268,7 +284,12 @@ pub fn update_realm(message: v1::UpdateRealmRequest) -> Result<UpdateRealm, Reje
     check.finish(update)
 }
 
-fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::RealmConfig) -> Option<RuleUpdate> {
+fn read_rule(
+    check: &mut Check,
+    mask_field: &str,
+    path: &str,
+    config: &v1::RealmConfig,
+) -> Option<RuleUpdate> {
     let field = format!("realm.{path}");
     match path {
         "config.quarantine" => {
@@ -288,7 +309,9 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
             ok.then_some(RuleUpdate::MaxRecordBytes(config.max_record_bytes))
         }
         "config.unverified" => match config.unverified() {
-            v1::UnverifiedPolicy::LookupAndHold => Some(RuleUpdate::Unverified(UnverifiedPolicy::LookupAndHold)),
+            v1::UnverifiedPolicy::LookupAndHold => {
+                Some(RuleUpdate::Unverified(UnverifiedPolicy::LookupAndHold))
+            }
             v1::UnverifiedPolicy::HoldOnly => Some(RuleUpdate::Unverified(UnverifiedPolicy::HoldOnly)),
             v1::UnverifiedPolicy::Unspecified => {
                 check.wrong(&field, "must be LOOKUP_AND_HOLD or HOLD_ONLY");
@@ -311,7 +334,8 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
         }
         "config.change_retention" => {
             let retention = config.change_retention;
-            read_bounded_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS).map(RuleUpdate::ChangeRetentionMs)
+            read_bounded_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS)
+                .map(RuleUpdate::ChangeRetentionMs)
         }
         "config.change_log_bytes_max" => {
             let ok = config.change_log_bytes_max >= 1_048_576;
@@ -325,10 +349,14 @@ fn read_rule(check: &mut Check, mask_field: &str, path: &str, config: &v1::Realm
         "config.login_failures_max" => Some(RuleUpdate::LoginFailuresMax(config.login_failures_max)),
         "config.login_lockout" => read_bounded_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS)
             .map(RuleUpdate::LoginLockoutMs),
-        "config.quarantine_by_kind" => Some(read_quarantine_durations(check, &field, &config.quarantine_by_kind)),
-        "config.passkey_counter_may_reset" => {
-            Some(RuleUpdate::PasskeyCounterMayReset(config.passkey_counter_may_reset))
-        }
+        "config.quarantine_by_kind" => Some(read_quarantine_durations(
+            check,
+            &field,
+            &config.quarantine_by_kind,
+        )),
+        "config.passkey_counter_may_reset" => Some(RuleUpdate::PasskeyCounterMayReset(
+            config.passkey_counter_may_reset,
+        )),
         "config.username_issuer" => Some(RuleUpdate::UsernameIssuer(config.username_issuer.clone())),
         other => read_compound_rule(check, mask_field, other, config),
     }

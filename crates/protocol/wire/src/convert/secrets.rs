@@ -60,7 +60,9 @@ pub(super) fn read_imported_secrets(
 ) -> ImportedSecrets {
     let pairs = message.credentials.iter().zip(imported).enumerate();
     let credential_times = pairs
-        .map(|(at, (message, one))| read_credential_metadata(check, &format!("secrets.credentials[{at}]"), message, one))
+        .map(|(at, (message, one))| {
+            read_credential_metadata(check, &format!("secrets.credentials[{at}]"), message, one)
+        })
         .collect();
     let activity = message.activity.unwrap_or_default();
     let mut attempt = |field: &str, attempt: Option<v1::LoginAttempt>| {

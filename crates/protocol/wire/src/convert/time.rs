@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_accounts::limits::TIMESTAMP_SECONDS;
+use holdfast_accounts::limits::TIMESTAMP_SECONDS_RANGE;
 use holdfast_types::Millis;
 
 use super::check::Check;
@@ -34,7 +34,8 @@ pub fn read_seconds_and_nanos(
     field: &str,
     timestamp: prost_types::Timestamp,
 ) -> Option<(i64, i32)> {
-    let ok = TIMESTAMP_SECONDS.contains(&timestamp.seconds) && (0..1_000_000_000).contains(&timestamp.nanos);
+    let ok =
+        TIMESTAMP_SECONDS_RANGE.contains(&timestamp.seconds) && (0..1_000_000_000).contains(&timestamp.nanos);
     if !ok {
         check.wrong(
             field,
@@ -45,7 +46,11 @@ pub fn read_seconds_and_nanos(
 }
 
 /// Reads an instant since the Unix epoch, truncated to milliseconds.
-pub fn read_timestamp_ms(check: &mut Check, field: &str, timestamp: prost_types::Timestamp) -> Option<Millis> {
+pub fn read_timestamp_ms(
+    check: &mut Check,
+    field: &str,
+    timestamp: prost_types::Timestamp,
+) -> Option<Millis> {
     let (seconds, nanos) = read_seconds_and_nanos(check, field, timestamp)?;
     match u64::try_from(seconds) {
         Ok(seconds) => Some(Millis(seconds * 1_000 + nanos as u64 / 1_000_000)),
@@ -83,7 +88,10 @@ mod tests {
     fn instants_survive_to_the_millisecond() {
         for ms in [0, 1, 999, 1_000, 1_700_000_000_123, 253_402_300_799_999] {
             let mut check = Check::new();
-            assert_eq!(read_timestamp_ms(&mut check, "t", timestamp(Millis(ms))), Some(Millis(ms)));
+            assert_eq!(
+                read_timestamp_ms(&mut check, "t", timestamp(Millis(ms))),
+                Some(Millis(ms))
+            );
         }
     }
 

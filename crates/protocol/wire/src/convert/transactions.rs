@@ -13,7 +13,7 @@ use prost_types::{Duration, Timestamp};
 pub use self::sessions::{end_session, rotate_session, slide_session};
 pub use self::transact::{batch_transact, transact};
 use super::check::{Check, optional_etag};
-use super::mutations::{AccountChoice, WriteRequest};
+use super::mutations::{TargetAccount, WriteRequest};
 use super::read_mask::read_mask;
 use super::time;
 use crate::v1;
@@ -215,8 +215,8 @@ fn single_step_transaction(
     let mutation = named.and_then(|(realm, ItemKey { account, place })| {
         let by_key = account.is_realm();
         let account = match by_key {
-            true => AccountChoice::OfKey(Box::new(place.clone())),
-            false => AccountChoice::Named(account),
+            true => TargetAccount::OfKey(Box::new(place.clone())),
+            false => TargetAccount::Named(account),
         };
         let step = ItemStep {
             path: StepPath::Alone,
@@ -264,7 +264,7 @@ fn read_session_stamp(check: &mut Check, path: StepPath, text: &str) -> Option<S
 /// Checks the rules for values that apply in every collection.
 fn check_item_value(check: &mut Check, step: &ItemStep) {
     let Some(value) = step.value() else { return };
-    let field = || step.value_field();
+    let field = || step.value_field_path();
     let bytes = value.as_bytes().len();
     if bytes > ITEM_VALUE_BYTES_MAX as usize {
         check.wrong(
@@ -284,7 +284,9 @@ fn read_expiry(check: &mut Check, path: StepPath, ttl: Option<Duration>, time: O
     let read = match (ttl, time) {
         (None, None) => None,
         (Some(ttl), None) => read_ttl_ms(check, &path.field("ttl"), ttl).map(Expiry::After),
-        (None, Some(time)) => time::read_timestamp_ms(check, &path.field("expire_time"), time).map(Expiry::At),
+        (None, Some(time)) => {
+            time::read_timestamp_ms(check, &path.field("expire_time"), time).map(Expiry::At)
+        }
         (Some(_), Some(_)) => {
             check.wrong(path.field("ttl"), "cannot be set together with `expire_time`");
             None

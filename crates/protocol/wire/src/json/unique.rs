@@ -31,7 +31,9 @@ impl<'de> Visitor<'de> for UniqueKeysVisitor {
         let mut names = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
             if names.contains(&name) {
-                return Err(A::Error::custom(format_args!("{DUPLICATE_KEY_ERROR_PREFIX} '{name}'")));
+                return Err(A::Error::custom(format_args!(
+                    "{DUPLICATE_KEY_ERROR_PREFIX} '{name}'"
+                )));
             }
             names.insert(name);
             map.next_value::<UniqueKeys>()?;

@@ -10,7 +10,7 @@ const FIELD_PATH_METADATA_KEY: &str = "field";
 
 impl Problem {
     /// The error for a read of items whose account is absent, purged or merged.
-    pub fn items_unavailable(refusal: &Refusal) -> Self {
+    pub fn item_owner_not_readable(refusal: &Refusal) -> Self {
         Problem::refused(refusal, &Operation::Transact(Transaction::default()))
     }
 

@@ -49,6 +49,10 @@ pub(super) fn account_differs_error(paths: &[String]) -> Problem {
 /// It lists subfields where the result names them, and whole fields otherwise.
 pub fn differing_paths(result: &v1::ImportItemResult) -> String {
     let violations = result.violations.iter();
-    let paths = violations.map(|one| one.description.strip_prefix(DIFFERING_PATHS_PREFIX).unwrap_or(&one.field));
+    let paths = violations.map(|one| {
+        one.description
+            .strip_prefix(DIFFERING_PATHS_PREFIX)
+            .unwrap_or(&one.field)
+    });
     paths.collect::<Vec<_>>().join(", ")
 }

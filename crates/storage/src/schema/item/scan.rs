@@ -6,7 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use holdfast_accounts::{ItemCleanupStep, ItemKey, View as _, item_bytes, kind, needs_cleanup};
 use holdfast_keys::Keyring;
-use holdfast_markers::sizes::STEP_ITEMS_MAX;
+use holdfast_markers::sizes::ITEMS_PER_BACKGROUND_STEP_MAX;
 use holdfast_types::{
     AccountId, Inventory, Item, ItemPlace, ItemTransfer, Millis, Realm, RowKind, SessionId,
 };
@@ -181,7 +181,7 @@ pub fn find_session(
             return Ok(ControlFlow::Break(Some(key.place.key)));
         }
         read_bytes += item_bytes(&key.place, &item);
-        if count >= STEP_ITEMS_MAX || read_bytes >= SCAN_BYTES_MAX {
+        if count >= ITEMS_PER_BACKGROUND_STEP_MAX || read_bytes >= SCAN_BYTES_MAX {
             return Ok(ControlFlow::Continue(position));
         }
     }
@@ -302,7 +302,7 @@ pub fn cleanup_step(
         } else {
             step.next_expiry = step.next_expiry.into_iter().chain(item.cleanup_time()).min();
         }
-        if step.places.len() >= STEP_ITEMS_MAX
+        if step.places.len() >= ITEMS_PER_BACKGROUND_STEP_MAX
             || chosen_bytes >= STEP_BYTES_MAX
             || read_bytes >= SCAN_BYTES_MAX
         {

@@ -156,7 +156,10 @@ impl Cluster {
 }
 
 /// Restarts processes that ended by themselves.
-pub(super) async fn restart_exited_processes(cluster: Arc<Cluster>, mut ends: mpsc::UnboundedReceiver<NodeId>) {
+pub(super) async fn restart_exited_processes(
+    cluster: Arc<Cluster>,
+    mut ends: mpsc::UnboundedReceiver<NodeId>,
+) {
     while let Some(id) = ends.recv().await {
         let cluster = Arc::clone(&cluster);
         let incarnation = cluster.incarnation(id);

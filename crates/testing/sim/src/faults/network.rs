@@ -76,7 +76,7 @@ impl NetworkSlowdowns {
         let mut factors = self.factors.lock();
         factors.clear();
         self.apply_latency_factors(&factors);
-        network::change_conditions(|weather| {
+        network::change_link_conditions(|weather| {
             weather.loss = self.healthy.loss;
             weather.silent = self.healthy.silent;
             weather.duplicates = 0.0;
@@ -101,7 +101,7 @@ impl NetworkSlowdowns {
     fn apply_latency_factors(&self, factors: &[u32]) {
         let slowest = factors.iter().copied().max().unwrap_or(1);
         let (least, most) = (self.healthy.latency_min_us, self.healthy.latency_max_us);
-        network::change_conditions(|weather| {
+        network::change_link_conditions(|weather| {
             weather.latency_min = Duration::from_micros(least) * slowest;
             weather.latency_max = Duration::from_micros(most.max(least)) * slowest;
         });
@@ -191,7 +191,11 @@ pub(super) async fn cut_random_links(
 }
 
 /// A node's answers do not reach clients.
-pub(super) async fn drop_responses_to_clients(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn drop_responses_to_clients(
+    run: &FaultContext,
+    target: Target,
+    duration: Duration,
+) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };
@@ -271,17 +275,17 @@ pub(super) async fn slow_down_links(run: &FaultContext, factor: u64, duration: D
 
 /// All links lose messages.
 pub(super) async fn make_links_lossy(loss: f64, duration: Duration) -> bool {
-    network::change_conditions(|weather| weather.loss += loss);
+    network::change_link_conditions(|weather| weather.loss += loss);
     sleep(duration).await;
-    network::change_conditions(|weather| weather.loss = (weather.loss - loss).max(0.0));
+    network::change_link_conditions(|weather| weather.loss = (weather.loss - loss).max(0.0));
     true
 }
 
 /// Some requests arrive twice, the second time much later.
 pub(super) async fn duplicate_requests(share: f64, duration: Duration) -> bool {
-    network::change_conditions(|weather| weather.duplicates += share);
+    network::change_link_conditions(|weather| weather.duplicates += share);
     sleep(duration).await;
-    network::change_conditions(|weather| weather.duplicates = (weather.duplicates - share).max(0.0));
+    network::change_link_conditions(|weather| weather.duplicates = (weather.duplicates - share).max(0.0));
     true
 }
 

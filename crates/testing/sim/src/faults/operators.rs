@@ -120,7 +120,11 @@ pub(super) async fn remove_node(run: &FaultContext, target: Target, duration: Du
 }
 
 /// Asks once to add a node that the cluster must reject. Returns whether it was added.
-pub(super) async fn try_add_invalid_learner(run: &FaultContext, id: NodeId, addresses: v1::MemberAddresses) -> bool {
+pub(super) async fn try_add_invalid_learner(
+    run: &FaultContext,
+    id: NodeId,
+    addresses: v1::MemberAddresses,
+) -> bool {
     let client = run.cluster.operators_client();
     let request = v1::AddLearnerRequest {
         node_id: id,
@@ -314,7 +318,11 @@ pub(super) async fn trigger_snapshot(run: &FaultContext, target: Target, duratio
 pub(super) async fn reindex(run: &FaultContext, duration: Duration) -> bool {
     let until = Instant::now() + duration;
     let client = run.cluster.operators_client();
-    let before = on_operators_machine(run, async move { replace_indexed_fields(&client, Vec::new()).await }).await;
+    let before = on_operators_machine(
+        run,
+        async move { replace_indexed_fields(&client, Vec::new()).await },
+    )
+    .await;
     trace_result("drop indexes", 0, &before);
     sleep_until(until).await;
     let Ok(fields) = before else { return false };
@@ -363,7 +371,11 @@ async fn replace_indexed_fields(client: &Client, fields: Vec<String>) -> Result<
 }
 
 /// The node restarts with different timings and limits, and with its old ones when the fault ends.
-pub(super) async fn restart_with_other_settings(run: &FaultContext, target: Target, duration: Duration) -> bool {
+pub(super) async fn restart_with_other_settings(
+    run: &FaultContext,
+    target: Target,
+    duration: Duration,
+) -> bool {
     let Some(id) = run.resolve_target(target) else {
         return false;
     };

@@ -60,7 +60,11 @@ fn check_no_rollback(
     // the call's ID.
     let mut known: Vec<(u64, u64, u64)> = Vec::new();
     for observed in &track.observations {
-        known.push((observed.return_time(), observed.seen.min_revision(), observed.by.id));
+        known.push((
+            observed.return_time(),
+            observed.seen.min_revision(),
+            observed.by.id,
+        ));
     }
     for request in track.requests.iter().map(|at| &evidence.requests[*at]) {
         if let RequestOutcome::Done { revision, .. } = request.fate {

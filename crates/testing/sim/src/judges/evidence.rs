@@ -377,7 +377,11 @@ fn derive_revision_time_bounds(track: &mut AccountHistory<'_>, requests: &[Reque
         *known = time.max(*known);
     };
     for observed in &track.observations {
-        since(observed.seen.min_revision(), observed.return_time(), observed.by.id);
+        since(
+            observed.seen.min_revision(),
+            observed.return_time(),
+            observed.by.id,
+        );
         match observed.seen {
             ObservedState::View(view) if observed.is_linearizable() => {
                 until(view.revision, observed.by.invoked)

@@ -129,7 +129,10 @@ impl<'h> ChangeLog<'h> {
 
     /// The first change that was certainly made after this time, in simulated nanoseconds.
     fn first_change_after(&self, time: u64) -> usize {
-        let is_later = |position: &usize| self.first_call_behind_change(*position).is_some_and(|call| call.invoked > time);
+        let is_later = |position: &usize| {
+            self.first_call_behind_change(*position)
+                .is_some_and(|call| call.invoked > time)
+        };
         let count = self.end.changes.len();
         (0..count).find(is_later).unwrap_or(count)
     }

@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Verdict;
 use super::search::{Model, SearchResult, TimedCall, search};
 use crate::history::{
-    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall, ItemEvent,
-    ItemView, Precondition,
+    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ItemAddress, ItemAnswer, ItemCall,
+    ItemEvent, ItemView, Precondition,
 };
 
 const JUDGE: &str = "items";
@@ -276,8 +276,8 @@ impl AccountPairState {
                     .map(|_| "ITEM_VALUE_MISMATCH"),
             }),
             ItemCall::Transfer(from, amount, _) => {
-                let lacks =
-                    self.counter_value(ItemAddress(*from, Collection::Credit, 0)) < Some(CREDIT_BALANCE_MIN + amount);
+                let lacks = self.counter_value(ItemAddress(*from, Collection::Credit, 0))
+                    < Some(CREDIT_BALANCE_MIN + amount);
                 self.closed[*from]
                     .or(self.closed[1 - from])
                     .or(lacks.then_some("COUNTER_OUT_OF_BOUNDS"))
@@ -285,9 +285,10 @@ impl AccountPairState {
             ItemCall::Take(place) | ItemCall::Update(place, ..) => {
                 self.closed[place.0].or_else(|| unmet(&(*place, Precondition::Exists(true))))
             }
-            ItemCall::Increment(place, ..) => self.closed[place.0]
-                .or(taken(*place))
-                .or(self.counter_value(*place).is_none().then_some("ITEM_NOT_A_COUNTER")),
+            ItemCall::Increment(place, ..) => self.closed[place.0].or(taken(*place)).or(self
+                .counter_value(*place)
+                .is_none()
+                .then_some("ITEM_NOT_A_COUNTER")),
             ItemCall::Clear(side, _) | ItemCall::Hold(side, _) | ItemCall::Purge(side) => self.closed[*side],
             ItemCall::Merge => self.closed[0].or(self.closed[1]),
             ItemCall::Undo => (self.closed != [None, Some(MERGED_REASON), None] || self.is_merge_final)

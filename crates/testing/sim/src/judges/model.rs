@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 
 use super::evidence::{ObservedState, RequestOutcome};
 use crate::history::{
-    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State, fingerprint_implies_restriction,
+    AccountView, ImportAction, ImportMode, Input, LifecycleChange, Reason, State,
+    fingerprint_implies_restriction,
 };
 
 /// The state of an account in the model.

@@ -199,7 +199,8 @@ impl Person {
     fn mark_purpose_keys_maybe_destroyed(&mut self) {
         if self.has_withdrawn {
             let all = self.accounts.iter().flat_map(|account| &account.things);
-            self.doubted_keys.extend(all.filter(|one| one.is_purpose_key()).cloned());
+            self.doubted_keys
+                .extend(all.filter(|one| one.is_purpose_key()).cloned());
             self.remove_owned_records(OwnedRecord::is_purpose_key);
         }
     }
@@ -454,9 +455,17 @@ mod tests {
         let mut person = person_after(&[Effect::Merged(true), Effect::Merged(false)]);
         person.restore(&person_after(&[Effect::Merged(true)]));
         let read = person_after(&[]).accounts;
-        assert!(person.clone().check_reads_and_update_model(&read, false, 10).is_ok());
+        assert!(
+            person
+                .clone()
+                .check_reads_and_update_model(&read, false, 10)
+                .is_ok()
+        );
         assert_eq!(
-            person.check_reads_and_update_model(&read, true, 10).unwrap_err().judge,
+            person
+                .check_reads_and_update_model(&read, true, 10)
+                .unwrap_err()
+                .judge,
             "nothing forgotten"
         );
     }

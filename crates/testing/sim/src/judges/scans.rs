@@ -68,7 +68,9 @@ fn check_scan(pages: &BTreeMap<u32, &Operation>, evidence: &Evidence<'_>, verdic
     });
     let oldest = oldest.min().unwrap_or(0);
     for (account, track) in &evidence.tracks {
-        let there = track.earliest_proof_of_revision(1).filter(|(since, _)| *since < oldest);
+        let there = track
+            .earliest_proof_of_revision(1)
+            .filter(|(since, _)| *since < oldest);
         if let Some((_, by)) = there
             && !seen.contains_key(account)
             && !track.may_have_been_deleted(&evidence.requests)

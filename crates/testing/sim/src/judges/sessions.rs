@@ -42,7 +42,8 @@ pub fn check_session_events(events: &[SessionEvent]) -> Verdict {
                     devices::check_device_event(event, (device, fact), &own, events)
                 }
                 SessionFact::Valid(ticket) | SessionFact::Created { session: ticket, .. } => {
-                    find_earlier_ending_event(event, ticket, &own).map(|end| ("an ended ticket is valid", end))
+                    find_earlier_ending_event(event, ticket, &own)
+                        .map(|end| ("an ended ticket is valid", end))
                 }
                 SessionFact::Invalid(ticket) => last_event_showing_validity(event, ticket, &own)
                     .map(|sight| ("nothing has ended this ticket", sight)),

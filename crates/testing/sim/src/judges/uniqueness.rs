@@ -193,7 +193,11 @@ fn find_ownerships<'h>(
 /// Whether the identifier may have skipped its quarantine (the period in which other accounts
 /// cannot take it). That happens if it was moved to another account, alone or in a merge, or was
 /// released early.
-fn may_have_skipped_quarantine(track: &AccountHistory<'_>, identifier: &str, evidence: &Evidence<'_>) -> bool {
+fn may_have_skipped_quarantine(
+    track: &AccountHistory<'_>,
+    identifier: &str,
+    evidence: &Evidence<'_>,
+) -> bool {
     let requests = track.requests.iter().map(|at| &evidence.requests[*at]);
     requests
         .filter(|request| request.may_have_effect())

@@ -207,7 +207,9 @@ impl LongLifeContext<'_> {
 }
 
 /// Runs an import of one item to its end, and returns the item's result.
-pub(super) async fn finish_single_item_import(mut import: Import) -> Result<Option<v1::ImportItemResult>, ClientError> {
+pub(super) async fn finish_single_item_import(
+    mut import: Import,
+) -> Result<Option<v1::ImportItemResult>, ClientError> {
     let mut last = None;
     while let Some(event) = import.next().await {
         if let ImportEvent::Result(result) = event? {

@@ -81,7 +81,8 @@ impl LongLifeContext<'_> {
         set(0);
 
         let is_back = async || self.has_item("before").await;
-        wait_until_or_report_violation(JUDGE, "a session from before the clock jump is back", is_back).await?;
+        wait_until_or_report_violation(JUDGE, "a session from before the clock jump is back", is_back)
+            .await?;
         if !self.has_item("during").await? && began.elapsed() + EARLY_EXPIRY_TOLERANCE < ttl {
             return Err(Violation::new(
                 JUDGE,

@@ -18,7 +18,7 @@ use crate::backups::BACKUP_LOCATION;
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, Person};
 use crate::privacy::account_name;
-use crate::privacy::restores::{BoxError, restore_origin_from_backup, restore_cluster, restore_options};
+use crate::privacy::restores::{BoxError, restore_cluster, restore_options, restore_origin_from_backup};
 use crate::{faults, trace};
 
 const SHARD: ShardId = ShardId(0);
@@ -80,10 +80,12 @@ impl LongLifeContext<'_> {
     pub(super) async fn record_checkpoint(&self) -> JudgeResult {
         let cluster_id = self.cluster.id();
         let has_backup = async || {
-            Ok(newest_backup_up_to_index(cluster_id, self.highest_applied_index())
-                .await
-                .map_err(failed_restore_violation)?
-                .is_some())
+            Ok(
+                newest_backup_up_to_index(cluster_id, self.highest_applied_index())
+                    .await
+                    .map_err(failed_restore_violation)?
+                    .is_some(),
+            )
         };
         wait_until_or_report_violation("nothing lost", "the cluster has a backup", has_backup).await?;
         let (index, people) = (self.highest_applied_index(), self.people.borrow().clone());

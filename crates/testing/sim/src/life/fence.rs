@@ -218,7 +218,13 @@ async fn restore_to_engine(options: &RestoreOptions, then: &Checkpoint) -> Judge
             .map_err(|error| failed_restore_violation(error.into()))?,
     );
     let made = async { restore_cluster(options, then.restore_origin().await?, engine.clone()).await };
-    match made.await.map_err(failed_restore_violation)?.changes.ending.is_complete {
+    match made
+        .await
+        .map_err(failed_restore_violation)?
+        .changes
+        .ending
+        .is_complete
+    {
         true => Ok(engine),
         false => Err(Violation::new(
             JUDGE,

@@ -177,7 +177,10 @@ impl LongLifeContext<'_> {
                 if let Some(generation) = generation {
                     import = import.mirroring(generation);
                 }
-                Ok(finish_single_item_import(import).await?.unwrap_or_default().action())
+                Ok(finish_single_item_import(import)
+                    .await?
+                    .unwrap_or_default()
+                    .action())
             })
         })
         .await

@@ -11,7 +11,7 @@ use super::calls::{change, item_name};
 use super::{JudgeResult, LongLifeContext};
 use crate::judges::Violation;
 use crate::judges::person::{Effect, ErasureStage, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};
-use crate::privacy::{CONSENT_PURPOSE, REALM, personal_data_marker, account_name};
+use crate::privacy::{CONSENT_PURPOSE, REALM, account_name, personal_data_marker};
 use crate::trace;
 
 /// The number of simulated users that each client serves at a time. It is small, so that each user

@@ -17,7 +17,11 @@ impl LongLifeContext<'_> {
             self.read_account(&second).await?,
         );
         self.results.borrow_mut().checked += 1;
-        self.people.borrow_mut()[who].check_reads_and_update_model(&[first, second], is_merged, trace::now_ms())
+        self.people.borrow_mut()[who].check_reads_and_update_model(
+            &[first, second],
+            is_merged,
+            trace::now_ms(),
+        )
     }
 
     pub(super) async fn check_all_people(&self) -> JudgeResult {

@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::{JudgeResult, LongLifeContext};
 use crate::judges::Violation;
 use crate::judges::person::{ErasureStage, FIRST_ACCOUNT};
-use crate::privacy::{REALM, personal_data_marker, account_name};
+use crate::privacy::{REALM, account_name, personal_data_marker};
 use crate::trace;
 
 /// The pause between two rounds of consuming changes and judging receipts.

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_markers::sizes::INACTIVE_MS_MIN;
+use holdfast_markers::sizes::RETENTION_INACTIVITY_MS_MIN;
 use tokio::time::{Instant, sleep};
 
 use super::calls::{PROBE_ACCOUNT, call, change};
@@ -108,12 +108,12 @@ impl LongLifeContext<'_> {
 
     async fn check_retention_keeps_active_account(&self) -> JudgeResult {
         let (id, began) = (self.create_sliding_session().await?, Instant::now());
-        while began.elapsed() < Duration::from_millis(INACTIVE_MS_MIN + 2_000) {
+        while began.elapsed() < Duration::from_millis(RETENTION_INACTIVITY_MS_MIN + 2_000) {
             sleep(POLL_INTERVAL).await;
             self.check_and_slide_session(&id).await?;
         }
         let retention = v1::Retention {
-            inactive_accounts: Some(duration(INACTIVE_MS_MIN)),
+            inactive_accounts: Some(duration(RETENTION_INACTIVITY_MS_MIN)),
             ..Default::default()
         };
         let unused = call!(

@@ -29,7 +29,8 @@ pub(super) fn has_durable_entry(cluster: &Cluster, node: Node, entry: LogPositio
             None => durably_applied_index(&*disk) >= entry.index,
         }
     };
-    cluster.all_node_ids().contains(&machine_id_of_member(node)) && cluster.all_disks_ever_used(node).into_iter().any(holds)
+    cluster.all_node_ids().contains(&machine_id_of_member(node))
+        && cluster.all_disks_ever_used(node).into_iter().any(holds)
 }
 
 /// Reads the shard's log entries in this index range from a disk. A key consists of the shard and

@@ -83,7 +83,10 @@ fn root_key_version(status: &v1::GetPrivacyStatusResponse) -> Option<u32> {
 
 impl PrivacyWorkload {
     pub(super) fn check_root_key_version(&self, status: &v1::GetPrivacyStatusResponse) {
-        let is_member = status.members.iter().any(|member| member.node_id == NODE_WITH_LAGGING_ROOT_KEY);
+        let is_member = status
+            .members
+            .iter()
+            .any(|member| member.node_id == NODE_WITH_LAGGING_ROOT_KEY);
         if let Some(version) =
             root_key_version(status).filter(|version| is_member && *version > LAGGING_ROOT_KEY_VERSION.get())
         {

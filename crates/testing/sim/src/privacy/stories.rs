@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use super::consumer::Consumer;
 use super::{
-    CONSENT_PURPOSE, DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, PrivacyWorkload, REALM,
-    personal_data_marker, account_name, purpose_keys, retry_until, set_retention,
+    CONSENT_PURPOSE, DataSubject, EXPIRING_ATTRIBUTE, ErasureProgress, PrivacyWorkload, REALM, account_name,
+    personal_data_marker, purpose_keys, retry_until, set_retention,
 };
 use crate::history::PERSON_ID_PREFIX;
 use crate::judges::person::{Effect, FIRST_ACCOUNT, OwnedRecord, Person, SECOND_ACCOUNT};

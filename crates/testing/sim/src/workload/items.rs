@@ -466,7 +466,9 @@ impl ItemClient {
             self.record_read(invoked, call, calls::answer_if_outcome_known(result));
             let now = Duration::from_nanos(now_ns());
             match expire_ms.and_then(|time| Duration::from_millis(time).checked_sub(now)) {
-                Some(left) if left < LOOKUP_MARGIN_AROUND_EXPIRY => sleep(left + LOOKUP_MARGIN_AROUND_EXPIRY).await,
+                Some(left) if left < LOOKUP_MARGIN_AROUND_EXPIRY => {
+                    sleep(left + LOOKUP_MARGIN_AROUND_EXPIRY).await
+                }
                 Some(left) if left < EXPIRY_WAIT_MAX => {
                     sleep(left.saturating_sub(LOOKUP_MARGIN_AROUND_EXPIRY / 2)).await
                 }

@@ -8,8 +8,8 @@ use parking_lot::{Mutex, MutexGuard};
 use super::retries::DeferredRetry;
 use super::trace_text;
 use crate::history::{
-    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome, RESTRICTION_FINGERPRINT_SUFFIX,
-    SessionEvent,
+    Consistency, FeedMessage, History, Input, ItemEvent, LoginEvent, Operation, Outcome,
+    RESTRICTION_FINGERPRINT_SUFFIX, SessionEvent,
 };
 use crate::trace;
 

@@ -76,7 +76,9 @@ impl Worker {
         let done = self.send(&mutation).await;
         if done && self.dice.percent_chance(30) {
             let via = self.route_to_random_node();
-            self.caller.check_reused_request_id_is_refused(&mutation, &via).await;
+            self.caller
+                .check_reused_request_id_is_refused(&mutation, &via)
+                .await;
         }
         for _ in 0..self.dice.between(1, 3) {
             let after_ms = self.dice.between(100, 12_000);

@@ -136,7 +136,11 @@ impl Worker {
     /// keep asking while others still wait.
     fn choose_deadline(&mut self) {
         let usual_ms = self.workload.deadline_ms;
-        let short = if self.caller.was_last_call_answered() { 30 } else { 85 };
+        let short = if self.caller.was_last_call_answered() {
+            30
+        } else {
+            85
+        };
         let ms = if self.dice.percent_chance(short) {
             self.dice.between(150, 800).min(usual_ms)
         } else {

@@ -32,7 +32,12 @@ async fn crash_or_reopen<S: Subject>(subject: &mut S) {
 /// Staged tables survive a crash with their metadata, until they are discarded. No view shows them.
 pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
     let staged = async |subject: &S| -> Vec<(u64, Family, Bytes)> {
-        let tables = subject.engine().staging().staged().await.expect(STAGING_EXPECT_MESSAGE);
+        let tables = subject
+            .engine()
+            .staging()
+            .staged()
+            .await
+            .expect(STAGING_EXPECT_MESSAGE);
         assert!(tables.iter().all(|table| table.disk_bytes > 0));
         let tables = tables.into_iter();
         tables
@@ -56,7 +61,12 @@ pub async fn staged_tables_are_durable_and_unseen<S: Subject>(mut subject: S) {
     assert_eq!(staged(&subject).await, tables);
     assert_eq!(rows(&*subject.engine().view(), Family::Account), []);
 
-    subject.engine().staging().discard(2).await.expect(STAGING_EXPECT_MESSAGE);
+    subject
+        .engine()
+        .staging()
+        .discard(2)
+        .await
+        .expect(STAGING_EXPECT_MESSAGE);
     crash_or_reopen(&mut subject).await;
     assert_eq!(staged(&subject).await, tables[..1]);
 }
@@ -72,7 +82,11 @@ pub async fn clearing_spares_earlier_views<S: Subject>(mut subject: S) {
     write(&*engine, put("b", "not synced"));
     let before = engine.view();
     for family in [Family::Account, Family::Due] {
-        engine.staging().clear(family).await.expect(STAGING_EXPECT_MESSAGE);
+        engine
+            .staging()
+            .clear(family)
+            .await
+            .expect(STAGING_EXPECT_MESSAGE);
     }
     assert_eq!(rows(&*engine.view(), Family::Account), []);
     let loaded = ingest_rows(&*engine, vec![(Family::Due, claims.clone())]);
@@ -133,13 +147,24 @@ pub async fn an_install_can_be_repeated<S: Subject>(mut subject: S) {
         write(&*engine, put("b", "old"));
         let staging = engine.staging();
         let tables = staging.staged().await.expect(STAGING_EXPECT_MESSAGE);
-        staging.clear(Family::Account).await.expect(STAGING_EXPECT_MESSAGE);
-        staging.ingest(&tables[..ingested]).await.expect(STAGING_EXPECT_MESSAGE);
+        staging
+            .clear(Family::Account)
+            .await
+            .expect(STAGING_EXPECT_MESSAGE);
+        staging
+            .ingest(&tables[..ingested])
+            .await
+            .expect(STAGING_EXPECT_MESSAGE);
         drop(engine);
         crash_or_reopen(&mut subject).await;
         assert_eq!(rows(&*subject.engine().view(), Family::Account), new[..ingested]);
     }
-    subject.engine().staging().discard(0).await.expect(STAGING_EXPECT_MESSAGE);
+    subject
+        .engine()
+        .staging()
+        .discard(0)
+        .await
+        .expect(STAGING_EXPECT_MESSAGE);
     crash_or_reopen(&mut subject).await;
     assert_eq!(rows(&*subject.engine().view(), Family::Account), new);
 }

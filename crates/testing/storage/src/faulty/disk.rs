@@ -245,12 +245,12 @@ impl FaultyDisk {
     /// Returns the last surviving sequence.
     pub fn crash(&self) -> Seq {
         let keep = self.lock().draw_last_seq_surviving_crash();
-        self.crash_keeping(keep)
+        self.crash_keeping_up_to(keep)
     }
 
     /// Cuts the power, and keeps the batches up to the sequence number `keep`. Synced batches
     /// always survive, and `keep` may exceed the last batch.
-    pub fn crash_keeping(&self, keep: Seq) -> Seq {
+    pub fn crash_keeping_up_to(&self, keep: Seq) -> Seq {
         let kept = self.lock().lose_power(keep);
         self.shared.wake_waiters();
         kept
@@ -476,7 +476,12 @@ impl Disk {
 
     /// The size of the store and of the staged tables.
     pub(super) fn used_bytes(&self) -> u64 {
-        self.current.bytes() + self.staged.values().map(StoredTable::extra_disk_bytes).sum::<u64>()
+        self.current.bytes()
+            + self
+                .staged
+                .values()
+                .map(StoredTable::extra_disk_bytes)
+                .sum::<u64>()
     }
 
     /// Fails if this many more bytes do not fit.

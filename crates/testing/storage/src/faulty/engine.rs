@@ -11,7 +11,7 @@ use holdfast_markers::planted;
 use holdfast_types::Family;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::disk::{Disk, BitFlippedRows, SharedDiskState};
+use super::disk::{BitFlippedRows, Disk, SharedDiskState};
 use super::image::Image;
 use super::slow_reads;
 use holdfast_storage::engine::{

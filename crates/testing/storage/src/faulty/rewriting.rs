@@ -51,7 +51,11 @@ impl ErasureCompactor for FaultyEngine {
 #[async_trait]
 impl Rewrite for FaultyRewrite {
     fn has_earlier_view(&self) -> Result<bool, EngineError> {
-        Ok(self.engine.disk()?.remnants.has_open_view_from_round_or_earlier(self.began))
+        Ok(self
+            .engine
+            .disk()?
+            .remnants
+            .has_open_view_from_round_or_earlier(self.began))
     }
 
     async fn rewrite_some(&mut self) -> Result<Option<Progress>, EngineError> {

@@ -39,7 +39,10 @@ impl StoredTable {
 
 impl FaultyEngine {
     /// Picks a random table from `numbers`, removes its number, and waits as long as a sync takes.
-    async fn take_random_table_after_delay(&self, numbers: &mut Vec<u64>) -> Result<Option<u64>, EngineError> {
+    async fn take_random_table_after_delay(
+        &self,
+        numbers: &mut Vec<u64>,
+    ) -> Result<Option<u64>, EngineError> {
         let count = numbers.len() as u64;
         if count == 0 {
             return self.disk().map(|_| None);

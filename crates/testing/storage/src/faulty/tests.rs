@@ -294,7 +294,7 @@ async fn remnants_stay_until_a_step_ends_without_an_earlier_view() {
     engine.write(put(1, "new")).unwrap();
     let synced = engine.sync().await.unwrap();
     engine.write(put(2, "marked and lost")).unwrap();
-    disk.crash_keeping(synced);
+    disk.crash_keeping_up_to(synced);
     let is_found = || [&b"early"[..], b"lost"].map(|text| disk.find(text).is_some());
     assert_eq!((is_found(), disk.find(b"other")), ([true; 2], None));
 

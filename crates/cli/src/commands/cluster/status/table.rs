@@ -99,7 +99,10 @@ fn node_detail_lines(node: &v1::NodeStatus) -> String {
         let kind = alarm.kind().as_str_name().trim_start_matches("ALARM_KIND_");
         format!("\nALARM node {}: {kind}: {}", node.node_id, alarm.message)
     });
-    let watches = node.watches.iter().map(|watch| consumer_lag_line(node.node_id, watch));
+    let watches = node
+        .watches
+        .iter()
+        .map(|watch| consumer_lag_line(node.node_id, watch));
     alarms
         .chain([background::background_task_lines(node)])
         .chain(watches)

@@ -154,7 +154,11 @@ pub(in crate::commands::cluster) fn plan_restart(found: &[NodeReport], due: &Res
     let next = due_nodes
         .iter()
         .find(|(_, node_id, _)| all_others_serve(*node_id));
-    if let Some(why) = next.and(found.iter().find_map(|one| issuer_keys_problem_blocking_restart(one, due))) {
+    if let Some(why) = next.and(
+        found
+            .iter()
+            .find_map(|one| issuer_keys_problem_blocking_restart(one, due)),
+    ) {
         return NextRestart::Wait(why);
     }
     match (next, troubles.into_iter().next()) {

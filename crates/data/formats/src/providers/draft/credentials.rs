@@ -265,7 +265,11 @@ impl AccountDraft {
             None => {}
         }
         if self.mapping.without_credentials {
-            return vec![SuspectedContent::Password, SuspectedContent::Factor, SuspectedContent::TotpLikeValue];
+            return vec![
+                SuspectedContent::Password,
+                SuspectedContent::Factor,
+                SuspectedContent::TotpLikeValue,
+            ];
         }
         let has = |is: fn(&Value) -> bool| self.rest.credentials.iter().any(|one| is(&one.value));
         let has_password = has(|value| matches!(value, Value::PasswordHash(_)));
@@ -278,7 +282,10 @@ impl AccountDraft {
         let settled = [
             (SuspectedContent::Password, has_password),
             (SuspectedContent::TotpLikeValue, has_app || is_unused),
-            (SuspectedContent::Factor, has_factor || is_unused || shown_by.is_some()),
+            (
+                SuspectedContent::Factor,
+                has_factor || is_unused || shown_by.is_some(),
+            ),
         ];
         settled
             .into_iter()

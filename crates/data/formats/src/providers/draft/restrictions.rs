@@ -28,22 +28,32 @@ impl AccountDraft {
                 self.rest.note(name, what);
             }
             (LoginEffect::None, LoginBlock::Until(code)) if login_block::parse_flag(text) == Ok(true) => {
-                self.add_restriction_field(name, code, true, login_block::parse_time_assuming_westmost_zone(text));
+                self.add_restriction_field(
+                    name,
+                    code,
+                    true,
+                    login_block::parse_time_assuming_westmost_zone(text),
+                );
             }
             (LoginEffect::None, _) => {}
             (LoginEffect::Restrict(code, end), LoginBlock::Until(_)) => {
                 self.add_restriction_field(name, &code, true, end)
             }
-            (LoginEffect::Restrict(code, _), _) => {
-                self.add_restriction_field(name, &code, false, login_block::parse_time_assuming_westmost_zone(text))
-            }
+            (LoginEffect::Restrict(code, _), _) => self.add_restriction_field(
+                name,
+                &code,
+                false,
+                login_block::parse_time_assuming_westmost_zone(text),
+            ),
             (LoginEffect::Deleted, _) => self.mark_deleted()?,
             (LoginEffect::Unknown, _) if self.mapping.is_confirmed => {
                 return Err(format!(
                     "`{text}` is no known status; name those that allow a login with active:VALUE,VALUE"
                 ));
             }
-            (LoginEffect::Unknown, _) => self.suspects.push((name.to_owned(), SuspectedContent::LoginBlock)),
+            (LoginEffect::Unknown, _) => self
+                .suspects
+                .push((name.to_owned(), SuspectedContent::LoginBlock)),
         }
         if (!self.mapping.is_confirmed || *bar == LoginBlock::ActiveUntil) && !suspect::is_secret(name) {
             self.add_attribute(name, Value::from(text));

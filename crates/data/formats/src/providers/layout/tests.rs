@@ -273,7 +273,9 @@ fn a_joined_table_of_factors_loses_none() {
 /// The first credential in a row, which is read with these arguments of `--map`.
 fn first_credential(row: &str, maps: &[&str]) -> v1::credential::Value {
     let (names, cells): (Vec<_>, Vec<_>) = row.split('&').map(split_pair).unzip();
-    let (_, mut rest) = TableLayout::new(&mapping(maps), &names).convert_cells(cells).unwrap();
+    let (_, mut rest) = TableLayout::new(&mapping(maps), &names)
+        .convert_cells(cells)
+        .unwrap();
     assert!(
         rest.ambiguous_fields.is_empty() && rest.lost.is_empty(),
         "{row}: {rest:?}"

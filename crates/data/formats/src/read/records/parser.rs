@@ -155,9 +155,9 @@ impl Parser {
             (TextFormat::Table(_, TableColumns::Accounts(header)), _) => {
                 Some(header.parse_row(text, line, is_ended)?.map(alone))
             }
-            (_, Origin::Service(service, mapping)) => {
-                Some(json::parse_object(text).and_then(|fields| service.check_and_convert_user(fields, mapping)))
-            }
+            (_, Origin::Service(service, mapping)) => Some(
+                json::parse_object(text).and_then(|fields| service.check_and_convert_user(fields, mapping)),
+            ),
             (_, Origin::Json(objects)) => {
                 Some(json::parse_object(text).and_then(|object| objects.convert_to_account(object)))
             }

@@ -56,7 +56,10 @@ pub(super) fn format_violation(text: &str) -> Option<&'static str> {
             NOT_A_HASH_MESSAGE,
         ),
         _ => {
-            let named = fields.iter().take_while(|field| is_name_value_setting(field)).count();
+            let named = fields
+                .iter()
+                .take_while(|field| is_name_value_setting(field))
+                .count();
             let others = fields.len() - named;
             let has_settings = ["argon2", "scrypt", "pbkdf2"]
                 .iter()

@@ -75,11 +75,15 @@ impl DisclosureQuotas {
     ) -> T {
         let mut callers = self.0.lock();
         callers.retain(|_, seen| seen.until > now);
-        change(callers.entry(caller.to_owned()).or_insert_with(|| AccountsSeenInPeriod {
-            until: now + QUOTA_PERIOD,
-            accounts: BTreeSet::new(),
-            changing: Reservation::default(),
-        }))
+        change(
+            callers
+                .entry(caller.to_owned())
+                .or_insert_with(|| AccountsSeenInPeriod {
+                    until: now + QUOTA_PERIOD,
+                    accounts: BTreeSet::new(),
+                    changing: Reservation::default(),
+                }),
+        )
     }
 }
 

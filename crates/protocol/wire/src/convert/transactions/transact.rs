@@ -14,7 +14,7 @@ use super::{build_update_action, check_item_value, read_expiry, read_session_sta
 use crate::convert::accounts::read_new_account;
 use crate::convert::batch::check_batch_size;
 use crate::convert::check::{Check, optional_etag};
-use crate::convert::mutations::{self, AccountChoice, WriteRequest};
+use crate::convert::mutations::{self, TargetAccount, WriteRequest};
 use crate::convert::read_mask::read_mask;
 use crate::status::MESSAGE;
 use crate::v1;
@@ -46,7 +46,7 @@ pub fn transact(mut message: v1::TransactRequest) -> Result<WriteRequest, Reject
         .zip(transaction)
         .map(|((realm, request_id), transaction)| WriteRequest {
             realm,
-            account: AccountChoice::new(account, request_id),
+            account: TargetAccount::new(account, request_id),
             request_id,
             actor,
             operation: Operation::Transact(transaction),

@@ -175,7 +175,9 @@ impl EffectTimeWindow {
                 let free = (1..)
                     .find(|revision| !track.makers.contains_key(revision))
                     .unwrap_or(1);
-                request.invoked.max(track.latest_time_at_or_below_revision(free - 1))
+                request
+                    .invoked
+                    .max(track.latest_time_at_or_below_revision(free - 1))
             }
             _ => request.invoked,
         };

@@ -170,7 +170,11 @@ fn may_have_lost_identifier(
 }
 
 /// The lowest log position at which the account is known to have reached this revision.
-fn first_position_known_at_revision(track: &AccountHistory<'_>, revision: u64, evidence: &Evidence<'_>) -> u64 {
+fn first_position_known_at_revision(
+    track: &AccountHistory<'_>,
+    revision: u64,
+    evidence: &Evidence<'_>,
+) -> u64 {
     let shown = track
         .observations
         .iter()

@@ -218,14 +218,16 @@ impl Caller {
         };
         let mut next = String::new();
         let outcome = match answer {
-            Ok((accounts, next_page_token, consistency_token)) => match account_views_for_history(&accounts) {
-                Some(accounts) => {
-                    next = next_page_token;
-                    let last = next.is_empty();
-                    self.record_success(call, Output::Page { accounts, last }, &consistency_token)
+            Ok((accounts, next_page_token, consistency_token)) => {
+                match account_views_for_history(&accounts) {
+                    Some(accounts) => {
+                        next = next_page_token;
+                        let last = next.is_empty();
+                        self.record_success(call, Output::Page { accounts, last }, &consistency_token)
+                    }
+                    None => self.record_invalid_answer(call),
                 }
-                None => self.record_invalid_answer(call),
-            },
+            }
             Err(error) => failed_read_outcome(&error),
         };
         (self.finish_call(call, None, outcome), next)

@@ -3,8 +3,8 @@
 use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::history::{
-    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress, ItemAnswer,
-    ItemCall, ItemView, Precondition, REALM_PSEUDO_ACCOUNT,
+    AccountIndex, CREDIT_BALANCE_MIN, Collection, ConditionalWrites, ITEM_ACCOUNT_PREFIX, ItemAddress,
+    ItemAnswer, ItemCall, ItemView, Precondition, REALM_PSEUDO_ACCOUNT,
 };
 use crate::workload::convert::{duration, millis};
 
@@ -60,7 +60,9 @@ pub(super) fn items_of_account(side: AccountIndex) -> impl DoubleEndedIterator<I
 
 /// All items that a pair of accounts can have.
 pub(super) fn all_items() -> impl Iterator<Item = ItemAddress> {
-    [0, 1, REALM_PSEUDO_ACCOUNT].into_iter().flat_map(items_of_account)
+    [0, 1, REALM_PSEUDO_ACCOUNT]
+        .into_iter()
+        .flat_map(items_of_account)
 }
 
 /// How many of [`KEYS`] a collection uses.

@@ -71,7 +71,10 @@ impl AccountPair {
             Value::Totp(totp) => (CredentialKind::Totp, bytes_to_text(&totp.secret)),
             Value::PasswordHash(_) => return None,
         };
-        Some((kind, AccountIndex::from(secret.contains(&self.account_tag_for_secrets(1)))))
+        Some((
+            kind,
+            AccountIndex::from(secret.contains(&self.account_tag_for_secrets(1))),
+        ))
     }
 }
 

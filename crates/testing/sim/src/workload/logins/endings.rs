@@ -45,7 +45,11 @@ impl LoginClient {
     /// Uses sessions, and makes changes that end them. Only the final steps may delete accounts,
     /// because the login judge expects the sessions of the login clients to remain.
     pub(super) async fn use_sessions(&mut self, may_delete: bool, until: Instant) {
-        for _ in 0..if may_delete { SESSION_STEPS_AFTER_LOGINS } else { SESSION_STEPS_DURING_LOGINS } {
+        for _ in 0..if may_delete {
+            SESSION_STEPS_AFTER_LOGINS
+        } else {
+            SESSION_STEPS_DURING_LOGINS
+        } {
             if Instant::now() >= until {
                 return;
             }
@@ -265,7 +269,11 @@ impl LoginClient {
     /// Records whether a merge has ended the surviving account's sessions. A merge does so only if
     /// it transfers a ban. `restrictions` are the surviving account's restrictions right after the
     /// merge, if the response shows them.
-    pub(super) fn record_if_merge_ended_sessions(&self, invoked: u64, restrictions: Option<&[v1::Restriction]>) {
+    pub(super) fn record_if_merge_ended_sessions(
+        &self,
+        invoked: u64,
+        restrictions: Option<&[v1::Restriction]>,
+    ) {
         let has = |is_chosen: &dyn Fn(&str) -> bool| {
             restrictions.map(|all| all.iter().any(|one| is_chosen(&one.code)))
         };

@@ -237,7 +237,11 @@ impl SessionClient {
 
     /// Rotates a device's session. Returns the new key.
     async fn rotate_device_session(&mut self, id: &str, old: &str) -> Option<String> {
-        let key = format!("{}{ROTATED_KEY_SEPARATOR}{}", device_of_session(old), self.request_id());
+        let key = format!(
+            "{}{ROTATED_KEY_SEPARATOR}{}",
+            device_of_session(old),
+            self.request_id()
+        );
         let request = v1::RotateSessionRequest {
             name: format!(
                 "{}/collections/{DEVICE_COLLECTION}/items/{old}",
