@@ -10,7 +10,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 
 use crate::Failure;
-use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS, ascii_handle};
+use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS, to_lowercase_ascii};
 use crate::random::Random;
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
@@ -124,14 +124,14 @@ impl Generator {
         let country = &COUNTRIES[self.random.below(COUNTRIES.len())];
         let given = self.random.pick(country.given_names);
         let family = self.random.pick(country.family_names);
-        let handle = format!("{}.{}", ascii_handle(given), ascii_handle(family));
+        let handle = format!("{}.{}", to_lowercase_ascii(given), to_lowercase_ascii(family));
         let number = self.index + 1;
         let email = format!("{handle}{number}@{}", self.random.pick(&DOMAINS));
         let phone = self.random.chance(700).then(|| country.phone(self.index));
         let username = self
             .random
             .chance(400)
-            .then(|| format!("{}_{number}", ascii_handle(given)));
+            .then(|| format!("{}_{number}", to_lowercase_ascii(given)));
         Person {
             display_name: format!("{given} {family}"),
             country,

@@ -95,10 +95,8 @@ pub async fn delete_expired(
         needed_from = needed_from.min(keep_from);
         // Delete the initial restrictions record before the log. It has personal data, but erasure
         // receipts check only the age of the archived log.
-        if let Err(error) = InitialRestrictionsRecord::new(place, cluster_id)
-            .delete_before(keep_from)
-            .await
-        {
+        let record = InitialRestrictionsRecord::new(place, cluster_id);
+        if let Err(error) = record.delete_before(keep_from).await {
             deletion.problems.push(error);
             return Ok(deletion);
         }

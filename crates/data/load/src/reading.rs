@@ -166,12 +166,8 @@ impl Load<'_> {
                 syncing.join().expect("syncing does not panic").and(done)
             })?;
             let lengths = self.spill.flush()?;
-            self.check_disk_space(
-                &lengths,
-                &read,
-                if is_read { Some(read.units) } else { total },
-                is_first,
-            )?;
+            let total = if is_read { Some(read.units) } else { total };
+            self.check_disk_space(&lengths, &read, total, is_first)?;
             unsynced = Some((lengths, read.clone(), is_read));
         }
         unsynced.map_or(Ok(()), |round| self.sync_spill_and_checkpoint(round))

@@ -522,16 +522,10 @@ pub(crate) mod tests {
             Operation::Undelete { etag: None },
             Operation::Purge { deadline: Millis(1) },
         ];
-        let others = [
-            credential::tests::distinct_operations(),
-            lifecycle::tests::distinct_operations(),
-        ]
-        .concat();
-        let others = others
-            .into_iter()
-            .chain(identifiers::tests::distinct_operations());
-        let others = others.chain([Create, Upsert, Skip, Patch].map(import));
-        let all: Vec<Operation> = all.into_iter().chain(others).collect();
+        let mut all = Vec::from_iter(all.into_iter().chain([Create, Upsert, Skip, Patch].map(import)));
+        all.extend(credential::tests::distinct_operations());
+        all.extend(lifecycle::tests::distinct_operations());
+        all.extend(identifiers::tests::distinct_operations());
         let digests: BTreeSet<_> = all
             .iter()
             .map(|operation| digest(&realm([7; 32]), &request(operation.clone())))

@@ -50,7 +50,7 @@ pub(crate) fn has_same_secrets(one: &CredentialValue, other: &CredentialValue) -
             .into_iter()
             .map(|(secret, _)| secret)
     };
-    one.kind() == other.kind() && credential_secrets(one).eq(credential_secrets(other))
+    one.kind() == other.kind() && secrets(one).eq(secrets(other))
 }
 
 /// The records that an account keeps of this credential's secrets once they are replaced or

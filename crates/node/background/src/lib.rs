@@ -121,10 +121,8 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         lookup_cache::clear_periodically(shard.clone()).boxed(),
     );
     spawn("recovering", wait_for_log_reapplied(shard.clone()).boxed());
-    spawn(
-        "measuring",
-        measuring::measure_periodically(parts.clone()).boxed(),
-    );
+    let measure = measuring::measure_periodically(parts.clone());
+    spawn("measuring", measure.boxed());
     spawn(
         "telling its health",
         health::update_periodically(parts.clone(), health.clone()).boxed(),
@@ -133,10 +131,8 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
         "comparing members",
         polling::poll_periodically(members.clone()).boxed(),
     );
-    spawn(
-        "checking its id",
-        node_id::stop_if_node_id_was_used(shard.clone()).boxed(),
-    );
+    let check_id = node_id::stop_if_node_id_was_used(shard.clone());
+    spawn("checking its id", check_id.boxed());
     spawn("asking to join", auto_join::join_via_seeds(shard.clone()).boxed());
     spawn(
         "asking about its removal",

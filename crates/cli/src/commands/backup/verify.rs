@@ -88,11 +88,9 @@ async fn test_restore(verify: &Verify, global: &Global) -> Result<(), Failure> {
         .await
         .map_err(backup_failure)?;
     let (place, manifest) = (&chosen.place, &chosen.manifest);
+    let decisions = verify.ledgers.reapply_erasures_by_cluster()?;
     let kin = generations
-        .family(
-            &manifest.cluster_id,
-            &verify.ledgers.reapply_erasures_by_cluster()?,
-        )
+        .family(&manifest.cluster_id, &decisions)
         .await
         .map_err(backup_failure)?;
     require_newest_state(&kin, &chosen)

@@ -138,7 +138,7 @@ pub(super) async fn execute_serially(
     results
 }
 
-/// Executes the item of an `ImportStep`.
+/// Imports the one account in `step`, on the leader.
 async fn execute_step(
     step: ImportStep,
     restore: bool,

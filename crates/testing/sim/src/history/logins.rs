@@ -28,7 +28,7 @@ pub struct LoginEvent {
     pub fact: LoginFact,
 }
 
-/// A fact that the response to a successful login workload call establishes.
+/// What the response to a successful call of the login workload proves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoginFact {
