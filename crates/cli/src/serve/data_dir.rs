@@ -37,7 +37,8 @@ pub(crate) fn create(path: &Path) -> Result<(), Failure> {
 
 /// Removes other users' access to the data directory. An earlier release, or systemd, may have made
 /// it world-readable. A directory that only its owner and group can access is left unchanged,
-/// because group access is deliberate. So is a non-empty directory without a node's data.
+/// because group access is deliberate. A non-empty directory without a node's data is also left
+/// unchanged.
 fn remove_world_access(path: &Path) -> std::io::Result<()> {
     let open_to_all = std::fs::metadata(path)?.permissions().mode() & 0o007 != 0;
     let ours = path.join("FORMAT").exists() || std::fs::read_dir(path)?.next().is_none();

@@ -28,7 +28,8 @@ use crate::log::writer::{LogWriter, WriteCompletion};
 use crate::runtime::yield_to_others;
 use crate::type_config::{LogEntry, LogId, Payload, TypeConfig, Vote};
 
-/// The maximum number of bytes in one log read for replication or for the state machine.
+/// One log read for replication or for the state machine stops once it has this many bytes. Its
+/// last entry may exceed the limit.
 const LOG_READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum number of entries that the state machine reads ahead.
 const READ_AHEAD_ENTRIES_MAX: u64 = 256;

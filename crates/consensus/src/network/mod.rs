@@ -188,8 +188,8 @@ impl Network {
         }
     }
 
-    /// The timeout of a small request on the replication stream. It is longer than the timeout of a
-    /// single call, because the answer waits for the peer's disk and CPU.
+    /// The timeout of a small Raft request, such as an append, a heartbeat or a vote. It is longer
+    /// than `rpc_timeout_ms`, because the answer waits for the peer's disk and CPU.
     fn stream_timeout(&self) -> Duration {
         Duration::from_millis(
             self.peers

@@ -465,8 +465,8 @@ impl Generations {
         place.store.grant_folder_owner_access(&directory).await
     }
 
-    /// Corrects the restored log position in the file that [`Generations::write_origin`] wrote, if
-    /// that position has changed.
+    /// Corrects the restored state's source and log position in the file that
+    /// [`Generations::write_origin`] wrote, if either has changed.
     pub async fn revise_origin(&self, place: &Place, descent: &Provenance) -> Result<(), BackupError> {
         let directory = format!("{DIRECTORY_PREFIX}{}", descent.cluster_id);
         revision::write_revision_if_changed(place, (&directory, ORIGIN_FILE), descent, &self.keys).await

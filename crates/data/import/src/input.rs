@@ -137,8 +137,8 @@ impl Input {
         }
     }
 
-    /// Returns the records. If the input is another program's table, `say` is called with the
-    /// meanings of its columns.
+    /// Returns the records. Unless the input's format has fixed fields, `say` is called with the
+    /// guessed or mapped meanings of its columns.
     pub fn records(mut self, say: impl FnOnce(ColumnMeanings)) -> Result<Records, Error> {
         let records = match self.opened.take() {
             Some(records) => records,

@@ -147,8 +147,8 @@ pub struct Report {
     mode: Mode,
     /// Number of credentials that were not stored, because the accounts have newer ones.
     credentials_ignored: u64,
-    /// Number of records whose accounts were imported without an invalid credential. These records
-    /// count as rejected.
+    /// Number of records whose accounts were imported, but with an invalid credential left out.
+    /// These records count as rejected.
     imported_without_credential: u64,
     /// The columns that became attributes only because their meaning is not known.
     unrecognized_columns: Vec<String>,
@@ -232,8 +232,8 @@ impl Report {
             .say(&self.progress.table(&["COLUMN", "BECOMES"], rows.collect()));
     }
 
-    /// Starts the report. Earlier runs have imported and reported all records up to the index
-    /// `after`.
+    /// Starts the report. Earlier runs have imported or rejected, and reported, all records up to
+    /// the index `after`.
     pub fn begin(&mut self, after: u64) -> Result<(), Error> {
         self.resumed_after = after;
         if after > 0 {
@@ -336,7 +336,8 @@ impl Report {
             )));
         };
         if result.reason() == v1::Reason::RequestIdExpired && self.saved.lacks_writable_path() {
-            // An earlier run imported this record, and the cluster no longer stores its result.
+            // An earlier run imported or rejected this record, and the cluster no longer stores its
+            // result.
             self.resumed_after = pending.index;
             self.progress.resume_at(pending.end);
             self.reject_unparsable_records();

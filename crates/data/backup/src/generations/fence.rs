@@ -237,8 +237,8 @@ impl Fence {
         Ok(())
     }
 
-    /// Corrects the restored log position in the files that [`Fence::raise`] wrote, if that
-    /// position has changed.
+    /// Corrects the restored state's source and log position in the files that [`Fence::raise`]
+    /// wrote, if either has changed.
     pub async fn revise_restored_position(&self, descent: &Provenance) -> Result<(), BackupError> {
         for old in &self.olds {
             let name = (&*old.directory(), &*old.file_name("ready"));

@@ -30,8 +30,8 @@ pub struct ConvertedSourceRow {
     pub losses: Vec<FieldViolation>,
     /// How many of the `losses` are credentials.
     pub lost_credentials: usize,
-    /// The changes to the row's values that lose no data, by column. The descriptions never quote a
-    /// value.
+    /// The changes to the row's values that do not count as `losses`, by column. They include
+    /// suspected secrets that were left out. The descriptions never quote a value.
     pub remarks: Vec<FieldViolation>,
     /// The password's hash as the row has it. The item may have it in another form.
     pub original_hash: Option<Secret<String>>,
