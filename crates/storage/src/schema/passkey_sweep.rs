@@ -35,8 +35,8 @@ pub fn is_complete(view: &dyn View) -> Result<bool, EngineError> {
     Ok(read_progress(view)?.is_some_and(|sweep| sweep.value.complete))
 }
 
-/// The mutation for the next step of the passkey scan. It has no effect if a row that the step read
-/// has changed. `None` if the scan is complete.
+/// The mutation for the next step of the passkey scan. It has no effect if a row that the step
+/// relies on has changed. `None` if the scan is complete.
 pub fn step(view: &dyn View, keys: &Keyring) -> Result<Option<Mutation>, EngineError> {
     let (from, expect) = match read_progress(view)? {
         Some(sweep) if sweep.value.complete => return Ok(None),

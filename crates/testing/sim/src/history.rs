@@ -52,8 +52,8 @@ pub struct History {
     pub operations: Vec<Operation>,
     /// The change-feed messages that consumers received, in the order of arrival.
     pub feed: Vec<FeedMessage>,
-    /// The successful calls about credentials, verification codes and restrictions, in the order of
-    /// their responses.
+    /// The facts that responses established about credentials, verification codes and restrictions,
+    /// in the order of arrival.
     pub logins: Vec<LoginEvent>,
     /// The calls about items, in the order in which they ended.
     pub items: Vec<ItemEvent>,

@@ -314,8 +314,8 @@ pub fn cleanup_step(
 }
 
 /// The next step in moving items to or from `account`, after a merge or the undo of a merge. Also
-/// returns the source account, because the step is part of that account's item cleanup. `None` if
-/// no items are moving.
+/// returns the account that the items leave, because the step is part of that account's item
+/// cleanup. `None` if no items are moving.
 pub fn next_item_move_step(
     rows: &RowView,
     keys: &Keyring,

@@ -69,8 +69,8 @@ impl Cluster {
     }
 
     /// Marks a voter for permanent removal. Returns `false` instead if fewer than `voters_min`
-    /// voters would remain, or if more than a minority of the remaining voters have lost their
-    /// data.
+    /// voters would remain, or if more than a minority of the remaining voters are lost (their data
+    /// is destroyed, or they are about to be replaced).
     pub(crate) fn try_mark_leaving(&self, id: NodeId, voters_min: usize) -> bool {
         let voters = self.voters();
         let mut change = self.membership_changes();

@@ -64,8 +64,8 @@ pub struct Change {
     pub revision: u64,
     /// The kind of the change.
     pub kind: ChangeKind,
-    /// The ID of the request that caused the change. `None` for a purge. For an imported account,
-    /// this is a derived ID that the history does not contain.
+    /// The ID of the request that caused the change. `None` for a purge. For a change made by an
+    /// import, this is a derived ID that the history does not contain.
     pub request_id: Option<String>,
 }
 

@@ -15,7 +15,7 @@ pub const LOGIN_ACCOUNT_PREFIX: &str = "login-";
 /// the Unix epoch. `u64::MAX`: no end.
 pub type RestrictionEndTimes = BTreeMap<String, u64>;
 
-/// A successful call of the login workload. Each event has a different request id.
+/// A call of the login workload with a definite outcome. Each event has a different request id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoginEvent {
     /// When the call began, in simulated nanoseconds since the run began.
@@ -28,7 +28,7 @@ pub struct LoginEvent {
     pub fact: LoginFact,
 }
 
-/// What the response to a successful call of the login workload proves.
+/// What the response to a call of the login workload proves.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LoginFact {

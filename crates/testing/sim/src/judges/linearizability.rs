@@ -108,8 +108,8 @@ fn timed_call_for_read<C>(observed: &Observation<'_>, call: C) -> TimedCall<C> {
 }
 
 /// Represents the account's purge as a call in the linearizability search. The purge took effect
-/// after the deletion request and the last read that found the account, and before the first read
-/// that showed it as purged. The argument of `call` says whether the purge certainly happened.
+/// after a deletion was requested and after the account was last seen, but before any response
+/// showed it as purged. The argument of `call` says whether the purge certainly happened.
 fn timed_call_for_purge<C>(
     evidence: &Evidence<'_>,
     track: &AccountHistory<'_>,

@@ -22,8 +22,7 @@ use crate::history::{LoginEvent, LoginFact, RestrictionEndTimes};
 
 const JUDGE: &str = "logins";
 
-/// Checks that no secret or code works after it was used or invalidated, and that no restriction
-/// was shortened.
+/// Checks all events for the properties that this module's documentation lists.
 pub fn check_logins(events: &[LoginEvent]) -> Verdict {
     let mut verdict = Verdict::default();
     let mut uses: BTreeMap<&str, Vec<(&LoginEvent, u64)>> = BTreeMap::new();

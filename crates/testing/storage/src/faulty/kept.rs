@@ -24,7 +24,7 @@ pub(super) struct KeptViewMap(BTreeMap<String, KeptViewEntry>);
 struct KeptViewEntry {
     image: Image,
     /// The deleted rows that the store's files still contained when the view was created. `round`
-    /// is the period between erasure compactions in which it was created (see `remnants`).
+    /// is the tracking round in which it was created (see `remnants`).
     remnants: Vec<RowVersion>,
     round: u64,
     /// Set when the view is released. Each reader holds a clone of the `Arc`, so the reference
@@ -40,8 +40,8 @@ impl Drop for KeptViewEntry {
 }
 
 impl KeptViewMap {
-    /// The name of a kept view that was created in `round` or earlier. Rounds are the periods
-    /// between erasure compactions (see `remnants`).
+    /// The name of a kept view that was created in `round` or earlier. A new round begins when an
+    /// erasure compaction starts, and when it has rewritten the files (see `remnants`).
     pub(super) fn view_from_round_or_earlier(&self, round: u64) -> Option<String> {
         let found = self.0.iter().find(|(_, entry)| entry.round <= round);
         found.map(|(name, _)| name.clone())

@@ -23,11 +23,11 @@ pub(super) type RowVersion = (Family, Bytes, Bytes);
 #[derive(Default)]
 pub(super) struct ObsoleteRowTracker {
     text: Option<&'static [u8]>,
-    /// Each tracked row version, and the round (period between compactions) of its last write.
+    /// Each tracked row version, and the round of its last write.
     versions: BTreeMap<RowVersion, u64>,
     round: u64,
-    /// Each view that was opened in the current round (period between compactions) holds a clone,
-    /// so the reference count shows whether any is still open.
+    /// Each view that was opened in the current round holds a clone, so the reference count shows
+    /// whether any is still open.
     viewers: Arc<()>,
     /// For each earlier round, a weak reference that shows whether one of its views is still open.
     earlier_viewers: Vec<(u64, Weak<()>)>,
@@ -85,8 +85,7 @@ impl ObsoleteRowTracker {
         self.round
     }
 
-    /// Ends the current round (period between compactions) and begins the next. Returns the number
-    /// of the round that has ended.
+    /// Ends the current round and begins the next. Returns the number of the round that has ended.
     pub(super) fn end_compaction_round(&mut self) -> u64 {
         let viewers = Arc::downgrade(&std::mem::take(&mut self.viewers));
         self.earlier_viewers.push((self.round, viewers));

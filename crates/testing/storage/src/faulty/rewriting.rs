@@ -21,15 +21,14 @@ const COMPACTION_STEP_BYTES_MAX: u64 = 64 << 10;
 
 struct FaultyRewrite {
     engine: FaultyEngine,
-    /// The round (period between compactions, see `remnants`) that ended when this compaction
-    /// began. `gone` has the row versions that were deleted or replaced by then.
+    /// The tracking round (see `remnants`) that ended when this compaction began. `gone` has the
+    /// row versions that were deleted or replaced by then.
     began: u64,
     gone: Vec<RowVersion>,
     /// The families that are still to be rewritten, with their sizes at the beginning.
     families: Vec<(Family, u64)>,
     total_bytes: u64,
-    /// The round (period between compactions, see `remnants`) that ended with this compaction's
-    /// last step.
+    /// The tracking round (see `remnants`) that ended with this compaction's last step.
     ended: u64,
 }
 

@@ -169,8 +169,8 @@ impl EffectTimeWindow {
             };
         }
         let after = match request.fate {
-            // If the request had an effect, it created one of the revisions that no known request
-            // created. So it took effect after all revisions that precede the lowest of those.
+            // If the request had an effect, it created one of the revisions whose creator is
+            // unknown. So it took effect after all revisions that precede the lowest of those.
             RequestOutcome::Unknown => {
                 let free = (1..)
                     .find(|revision| !track.makers.contains_key(revision))
