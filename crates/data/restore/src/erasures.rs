@@ -215,8 +215,8 @@ impl ErasureReplay<'_> {
         stages.value = Stages {
             ancestors: [&stages.value.ancestors[..], &[self.cluster_id.to_owned()]].concat(),
             inherited,
-            // Request a compaction even if nothing was erased, because replaying the log has left
-            // older versions of rows on disk.
+            // Request a compaction even if the old cluster had already compacted its erasures away,
+            // because replaying the log has written older versions of rows.
             asked: ledger::last(&*state.view())?,
             repeated: self.later.repeated.clone(),
             forks: stages.value.forks.into_iter().chain([fork]).collect(),

@@ -341,8 +341,8 @@ impl Inventory {
 /// The item counts of one collection of an account.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CollectionCounts {
-    /// The number of items written since the collection was last deleted (revision above `floor`).
-    /// Some may have expired.
+    /// The number of stored items that were not deleted with the collection (revision above
+    /// `floor`). Some may have expired.
     pub items: u64,
     /// How many of [`Self::items`] were written with a claim that reserves their unique key.
     pub claimed: u64,

@@ -22,8 +22,8 @@ struct MergeEvent {
     survivor: Option<AccountId>,
     /// Whether an earlier restore of this state has read the event, and has not re-applied it.
     is_earlier: bool,
-    /// The ledger entries about either account that were written by a cluster without this merge. A
-    /// cluster that has re-applied such an entry has separated the accounts.
+    /// The ledger entries that dispute the merge (see `Merges::mark_disputed_merges`). A cluster
+    /// that has re-applied such an entry has separated the accounts.
     disputes: Vec<(Arc<LedgerHistory>, u64)>,
 }
 
@@ -130,8 +130,9 @@ impl Merges {
         events.insert(events.partition_point(|one| one.stamp <= entry.stamp), event);
     }
 
-    /// Marks the merges of or into `account` that the cluster which wrote `entry` did not have.
-    /// Returns the merged account of each such merge.
+    /// Marks the merges of or into `account` that `entry` disputes: the cluster that wrote `entry`
+    /// did not have the merge, and the merging cluster had not seen `entry`. Returns the merged
+    /// account of each, except for merges that an earlier restore has already read.
     fn mark_disputed_merges(
         &mut self,
         entry: &Entry,

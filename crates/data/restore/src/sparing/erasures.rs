@@ -85,7 +85,7 @@ pub(crate) fn erasure_plan_lines(
 }
 
 impl ExemptedChanges {
-    /// Removes from `later` the ledger entries of changes that the operator has excluded (spared).
+    /// Removes from `later` the ledger entries that only excluded (spared) changes have caused.
     /// Returns the names of the accounts and realms that must also be spared as a whole, and the
     /// exemptions that the removal has already caused.
     pub(crate) fn remove_spared_entries(

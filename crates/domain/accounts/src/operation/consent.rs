@@ -117,7 +117,8 @@ pub(super) fn reapply_withdrawal<V: View>(
 }
 
 /// Replaces the account's consent decisions by imported ones. A purpose keeps its encryption key
-/// unless its consent was withdrawn at some point. `before` is `None` for a new account.
+/// unless it ends up without consent, or the import has a withdrawal that is newer than the stored
+/// decisions. `before` is `None` for a new account.
 pub(super) fn replace_consents<V: View>(
     draft: &mut PlanDraft<'_, V>,
     before: Option<Consents>,

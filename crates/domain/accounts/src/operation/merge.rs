@@ -56,8 +56,8 @@ pub(super) fn merge<V: View>(
     move_attributes_and_restrictions(&mut after, &mut remains);
     let own = restriction_codes(&survivor.restrictions);
     for earlier in &mut all_remains {
-        // Remove restrictions that have since been lifted from the earlier merge's undo data. A new
-        // restriction with the same code must not move back when that merge is undone.
+        // In the earlier merge's undo data, drop the moved restrictions that were lifted since. A
+        // new restriction with the same code must not move back when that merge is undone.
         earlier.moved.restrictions.retain(|code| own.contains(code));
         record_moved_restrictions(
             &mut earlier.moved.restrictions_as_moved,

@@ -42,8 +42,8 @@ pub(super) fn end_sessions_on_credential_change<V: View>(
     }
 }
 
-/// Sets [`Account::sessions_ended_ms`]. Only this function sets that field, so an operation that
-/// rebuilds an account cannot revert it.
+/// Sets [`Account::sessions_ended_ms`]. It overwrites whatever the operation has put there, so an
+/// operation that rebuilds an account cannot bring back an earlier value.
 pub(super) fn update_sessions_ended_time<V: View>(
     draft: &PlanDraft<'_, V>,
     kind: ChangeKind,
