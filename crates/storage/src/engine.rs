@@ -312,8 +312,8 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
     /// Whether writes are being limited.
     fn stall(&self) -> WriteStallState;
 
-    /// How close the engine is to throttling writes. The value is 0 while compaction keeps up, and
-    /// reaches 1 shortly before a write stall ([`WriteStallState`]).
+    /// How close the engine is to throttling writes. The value is 0 while the engine keeps up, and
+    /// 1 or more from shortly before a write stall ([`WriteStallState`]).
     fn backlog(&self) -> f64 {
         f64::from(self.stall() != WriteStallState::None)
     }

@@ -178,7 +178,7 @@ impl<T> Reading<T> {
     }
 
     /// Takes the result, if there is one and it depends on no row that was only assumed to be
-    /// absent. The rows stay cached.
+    /// absent or unchanged. The rows stay cached.
     pub fn take(&mut self) -> Option<T> {
         let is_certain = !self.has_unfetched_rows();
         self.result.take_if(|_| is_certain)

@@ -221,8 +221,8 @@ async fn run_with_retries(
     }
 }
 
-/// The error on a node that is not a cluster member, and so will never learn of a leader. `unknown`
-/// is set if an earlier attempt may have applied the mutation.
+/// The error on a node that knows no leader, and will not hear of one while it is not a cluster
+/// member. `unknown` is set if an earlier attempt may have applied the mutation.
 fn not_a_member_error(unknown: bool) -> Failure {
     if unknown {
         Problem::outcome_unknown().into()

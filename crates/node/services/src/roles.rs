@@ -155,8 +155,8 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
 }
 
 /// Rejects a caller name that no bearer token can have, because a rule that blocks that name would
-/// silently have no effect. A rule that grants roles (`refuses` is `false`) may name a token issuer
-/// that is not configured yet.
+/// silently have no effect. Only a rule that grants roles (`refuses` is `false`) may name a token
+/// issuer that is not configured yet.
 pub(super) fn check_token_caller_name(
     node: &Node,
     field: &str,

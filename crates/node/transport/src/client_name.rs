@@ -20,7 +20,7 @@ const UPN_OID: &str = "1.3.6.1.4.1.311.20.2.3";
 
 /// The name of the holder of this certificate: the alphabetically first of its DNS names. If it has
 /// none, its URIs, email addresses, IP addresses and common name are tried in this order. The
-/// setting `first` may give another kind of name precedence. An error says why there is no usable
+/// parameter `first` may give another kind of name precedence. An error says why there is no usable
 /// name.
 ///
 /// Many certificates have `peer_name` or a name of the loopback interface. So those count only if

@@ -68,7 +68,7 @@ pub(super) struct CleanWalFiles {
 
 impl CleanWalFiles {
     /// Whether no write-ahead log file still holds bytes from before the erasure compaction.
-    /// `first` is the lowest number of a log that was started during the compaction.
+    /// Logs numbered `first` or higher were started during that compaction.
     pub(super) fn are_all_clean(&mut self, core: &SharedDatabase, first: u64) -> Result<bool, EngineError> {
         let store = core.layout.db();
         let logs = file_numbers(&file_names(&store)?, "", ".log");

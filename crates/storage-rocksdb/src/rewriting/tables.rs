@@ -105,8 +105,8 @@ pub(super) fn table_bytes_from_key(tables: &[Table], key: &[u8]) -> u64 {
 }
 
 /// Compacts the tables with keys from `first` to `last`, level by level, and rewrites those of the
-/// last level. If `alone` is set, it first waits for all running compactions to end. RocksDB does
-/// not report a failure.
+/// last level. If `alone` is set, it first waits for all running compactions to end. A failure is
+/// not reported to the caller.
 pub(super) fn compact(core: &SharedDatabase, family: Family, first: &[u8], last: &[u8], alone: bool) {
     let mut options = CompactOptions::default();
     options.set_exclusive_manual_compaction(alone);

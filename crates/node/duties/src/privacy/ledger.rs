@@ -193,7 +193,7 @@ fn log_repaired_entries(copier: &mut LedgerCopier) -> bool {
 }
 
 /// Raises an alarm if a related cluster, such as the one that this cluster was restored from, has
-/// erased accounts since the restore.
+/// erased accounts or changed deletions, holds or merges since the restore.
 async fn check_erasures_of_related_clusters(
     privacy: &Privacy,
     place: &Place,

@@ -43,8 +43,8 @@ pub(super) struct MemoryHolder {
     pub(super) buffers: Arc<ConnectionBuffers>,
     pub(super) began: Instant,
     meter: Mutex<TransferProgress>,
-    /// The memory held. `None` after the call has ended or was evicted. It refers back to this
-    /// holder, so it must be cleared to break the reference cycle.
+    /// The memory held. `None` after this request or response has ended or was evicted. It refers
+    /// back to this holder, so it must be cleared to break the reference cycle.
     pub(super) content: Mutex<Option<HeldMemory>>,
 }
 

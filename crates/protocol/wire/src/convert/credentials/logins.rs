@@ -23,8 +23,9 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
         let session = check.required("session", message.session);
         session.map(|session| transactions::read_login_session(&mut check, session))
     } else {
-        // A failed login must always be counted, so its other fields are dropped instead of
-        // validated. An attacker may control some of those fields.
+        // A failed login must always be counted, so its other fields are not validated: the
+        // credentials are dropped, and violations in the session are ignored. An attacker may
+        // control some of those fields.
         (message.password, message.used) = (None, None);
         (message.session).map(|session| transactions::read_login_session(&mut Check::new(), session))
     };
