@@ -35,7 +35,7 @@ pub struct Change {
     /// The result of the change.
     pub outcome: Outcome,
     /// The number of the atomic group that this change is reverted with, if any. Before the groups
-    /// are built, it is the index of the change's [`ChangesRevertedTogether`] instead.
+    /// are built, it is the index of the change's `ChangesRevertedTogether` instead.
     pub(crate) atomic_group: Option<u64>,
 }
 

@@ -4,10 +4,10 @@
 //!
 //! The judge relies on what the *disk* reported. So it also detects a node that overlooks the error
 //! or retries, not only one that continues for a while. It learns of errors from the disk itself
-//! ([`FaultyDisk::set_failure_callback`]), listens to the network, and checks the crash points that
+//! ([`set_failure_callback`]), listens to the network, and checks the crash points that
 //! nodes pass just before they acknowledge something.
 //!
-//! [`FaultyDisk::set_failure_callback`]: holdfast_storage_testing::faulty::FaultyDisk::witness
+//! [`set_failure_callback`]: holdfast_storage_testing::faulty::FaultyDisk::set_failure_callback
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -14,7 +14,7 @@
 //!   order.
 //!
 //! A release that requires a finalized upgrade can delete this folder and
-//! `node-streams/src/import/level1.rs`.
+//! `node/streams/src/import/level1.rs`.
 
 pub mod import_order;
 pub(super) mod latches;
