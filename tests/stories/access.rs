@@ -198,10 +198,7 @@ async fn both_ends_say_why_a_certificate_is_refused() {
     eventually("the error names the authority", async || {
         let mut command = other.command("shop.example", &cluster, &whoami);
         command.env("HOLDFAST_TLS_CA", authority.file("ca.pem"));
-        says(
-            &cli::finish(command).await,
-            "not from an authority that the node trusts",
-        )
+        says(&cli::finish(command).await, "not from a CA that the node trusts")
     })
     .await;
     assert!(

@@ -146,7 +146,7 @@ const TLS_ALERTS: [(&str, &str); 7] = [
     ("DecryptError", UNKNOWN_CA_MESSAGE),
     (
         "CertificateExpired",
-        "its certificate, or that of its authority, has expired or is not valid yet",
+        "its certificate, or that of its CA, has expired or is not valid yet",
     ),
     (
         "UnsupportedCertificate",
@@ -155,7 +155,7 @@ const TLS_ALERTS: [(&str, &str); 7] = [
     ("BadCertificate", BAD_CERT_MESSAGE),
     ("CertificateUnknown", BAD_CERT_MESSAGE),
 ];
-const UNKNOWN_CA_MESSAGE: &str = "its certificate is not from an authority that the node trusts";
+const UNKNOWN_CA_MESSAGE: &str = "its certificate is not from a CA that the node trusts";
 const BAD_CERT_MESSAGE: &str = "its certificate cannot be used; the node's log says why";
 
 /// Why the node has refused the certificate, if the transport's message has such an alert.

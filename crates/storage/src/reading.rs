@@ -171,7 +171,7 @@ impl<T> Reading<T> {
         self.rows.is_empty()
     }
 
-    /// Whether the computation assumed that some rows are absent, which must now be
+    /// Whether the computation assumed that some rows are absent or unchanged. They must now be
     /// [fetched](fetch).
     pub fn has_unfetched_rows(&self) -> bool {
         self.rows.iter().any(|read| read.is_guess)

@@ -158,7 +158,7 @@ pub(crate) struct DirectoryMismatch;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FounderListError {
     /// A directory ID in the list is malformed.
-    #[error("a founder's data directory is not readable")]
+    #[error("the data directory ID of an initial member is malformed")]
     Unreadable,
     /// The list could not be stored.
     #[error(transparent)]

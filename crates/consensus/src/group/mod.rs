@@ -209,7 +209,7 @@ impl Group {
             return Err(InitializeError::AlreadyInitialized);
         }
         if let Err(error) = self.inner.directories.store_founders(directories).await {
-            let why = format!("storing the founders' directories failed: {error}");
+            let why = format!("storing the initial members' directory IDs failed: {error}");
             self.inner.fatal.report(why.clone());
             return Err(InitializeError::Stopped(why));
         }

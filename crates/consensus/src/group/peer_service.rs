@@ -187,7 +187,9 @@ impl PeerService {
                 return Err(Status::invalid_argument(error.to_string()));
             }
             Err(FounderListError::Engine(error)) => {
-                fatal.report(format!("storing the founders' directories failed: {error}"));
+                fatal.report(format!(
+                    "storing the initial members' directory IDs failed: {error}"
+                ));
                 return Err(Status::unavailable(error.to_string()));
             }
         }

@@ -21,7 +21,7 @@ pub struct RootKeySource {
     /// A file with the token for that server. The node renews it. An agent on this machine may add
     /// the token instead.
     pub transit_token_file: Option<PathBuf>,
-    /// A PEM file with the authorities of that server. The default is those of the system.
+    /// A PEM file with the CA certificates of that server. The default is those of the system.
     pub transit_ca_file: Option<PathBuf>,
     /// Seconds between two checks that the node could still start with this key. Default: 10, or
     /// 300 for a command.

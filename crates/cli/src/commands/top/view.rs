@@ -26,10 +26,7 @@ pub(super) fn overview_text(overview: &v1::GetOverviewResponse) -> String {
     parts.extend(slow_requests_table(overview));
     parts.extend(consumer_lines(overview));
     parts.push(backup_line(overview));
-    parts.extend(
-        log_archive_time(overview)
-            .map(|until| format!("last moment that can be restored: {}", time_text(until))),
-    );
+    parts.extend(log_archive_time(overview).map(|until| format!("restorable up to: {}", time_text(until))));
     let text = parts.join("\n\n");
     // Remove control characters, because parts of the text come from users and other nodes.
     text.chars().filter(|c| *c == '\n' || !c.is_control()).collect()

@@ -276,16 +276,17 @@ fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Resul
             Exit::Conflict,
             format!("only {left} of {now} voters would be left"),
         )
-        .hint("first add the new nodes as spares, in an upgrade of their own"));
+        .hint("first add the new nodes as standbys, in an upgrade of their own"));
     }
     // Refuse to remove voters while standbys exist. The leader still has the old
     // `automation.voters`, so it would promote the standbys, and a promotion cannot be undone.
     let may_vote = |member: &&v1::Member| !member.location.as_ref().is_some_and(|at| at.read_replica);
     if now > wanted && members(leader).iter().filter(stays).filter(may_vote).count() > wanted {
-        return Err(
-            Failure::new(Exit::Conflict, "spares would take the votes of the removed nodes")
-                .hint("set the spares' count to 0 in this upgrade, and add them again afterwards"),
-        );
+        return Err(Failure::new(
+            Exit::Conflict,
+            "standbys would take the votes of the removed nodes",
+        )
+        .hint("set the standbys' count to 0 in this upgrade, and add them again afterwards"));
     }
     Ok(())
 }

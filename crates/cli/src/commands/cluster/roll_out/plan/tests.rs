@@ -151,7 +151,7 @@ fn members_are_removed_before_their_pods() {
         ("1 2 3 4f 5f", "123", "done"),
         ("1 2 3 4l", "124", "replace 3 by 4"),
         ("1 2 3", "124", "refuse: only 2 of 3 voters"),
-        ("1 2 3 4 5 6l", "123+6", "refuse: spares would take"),
+        ("1 2 3 4 5 6l", "123+6", "refuse: standbys would take"),
         ("1 2 3", "123+9", "refuse: new pods would get the claims"),
         ("1f 2f 3f", "123", "done"),
         ("1f 2f 3f 9fl", "123", "refuse: found no stateful set"),
