@@ -434,7 +434,7 @@ type RealmRule struct {
 	// `realms/{realm}`. The rule applies to every realm that has this name, now or later.
 	Realm string `protobuf:"bytes,2,opt,name=realm,proto3" json:"realm,omitempty"`
 	// Its roles there. An operator of a realm cannot create or delete realms, or change the rules
-	// that concern all of them: shares, the request window and the retention of changes.
+	// that concern all of them: quotas, rate limits, the request window and the retention of changes.
 	Roles         []Role `protobuf:"varint,3,rep,packed,name=roles,proto3,enum=holdfast.v1.Role" json:"roles,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -899,7 +899,8 @@ func (x *UpdateAccessResponse) GetConsistencyToken() []byte {
 type RevokeCertificateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The certificate's serial number: hexadecimal digits in either case, with or without colons. It
-	// applies to the certificates of all authorities in `tls.ca`. At most 10,000 can be revoked.
+	// applies to the certificates of all certificate authorities in `tls.ca`. At most 10,000 can be
+	// revoked.
 	SerialNumber string `protobuf:"bytes,1,opt,name=serial_number,json=serialNumber,proto3" json:"serial_number,omitempty"`
 	// Accept the certificate again.
 	Undo bool `protobuf:"varint,2,opt,name=undo,proto3" json:"undo,omitempty"`

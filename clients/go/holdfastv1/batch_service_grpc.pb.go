@@ -32,7 +32,7 @@ const (
 // client libraries.
 type BatchServiceClient interface {
 	// Carries out up to 100 independent calls at the same time, and answers each when it ends. Each
-	// call has the deadline, request id, roles, share, audit record and trace that it would have
+	// call has the deadline, request id, roles, rate limit, audit record and trace that it would have
 	// alone. All have the caller of the batch. They take effect in any order, so a read need not see
 	// a change of its own batch.
 	//
@@ -41,7 +41,7 @@ type BatchServiceClient interface {
 	// have an unknown outcome.
 	//
 	// Unread responses over 4 KiB share a quarter of the node's memory budget with other calls. A
-	// call beyond that fails with OVERLOADED and an unknown outcome. Repeat it alone.
+	// call beyond that fails with OVERLOADED and an unknown outcome. Retry it alone.
 	Batch(ctx context.Context, in *BatchRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[BatchResponse], error)
 }
 
@@ -80,7 +80,7 @@ type BatchService_BatchClient = grpc.ServerStreamingClient[BatchResponse]
 // client libraries.
 type BatchServiceServer interface {
 	// Carries out up to 100 independent calls at the same time, and answers each when it ends. Each
-	// call has the deadline, request id, roles, share, audit record and trace that it would have
+	// call has the deadline, request id, roles, rate limit, audit record and trace that it would have
 	// alone. All have the caller of the batch. They take effect in any order, so a read need not see
 	// a change of its own batch.
 	//
@@ -89,7 +89,7 @@ type BatchServiceServer interface {
 	// have an unknown outcome.
 	//
 	// Unread responses over 4 KiB share a quarter of the node's memory budget with other calls. A
-	// call beyond that fails with OVERLOADED and an unknown outcome. Repeat it alone.
+	// call beyond that fails with OVERLOADED and an unknown outcome. Retry it alone.
 	Batch(*BatchRequest, grpc.ServerStreamingServer[BatchResponse]) error
 	mustEmbedUnimplementedBatchServiceServer()
 }

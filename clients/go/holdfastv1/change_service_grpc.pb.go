@@ -35,7 +35,7 @@ const (
 // Changes are kept for `RealmConfig.change_retention`, and up to
 // `RealmConfig.change_log_bytes_max`. They name the changed fields and hold no old or new values.
 // Once an account is purged, the reasons of its earlier changes are no longer returned. The next
-// pass deletes them, and the reason of the purge, too.
+// erasure compaction deletes them, and the reason of the purge, too.
 type ChangeServiceClient interface {
 	// Streams the changes of all accounts, in the order in which they took effect, and goes on as new
 	// ones happen. Every message has a cursor. After the stream has ended, for whatever reason, a new
@@ -99,7 +99,7 @@ func (c *changeServiceClient) ListAccountChanges(ctx context.Context, in *ListAc
 // Changes are kept for `RealmConfig.change_retention`, and up to
 // `RealmConfig.change_log_bytes_max`. They name the changed fields and hold no old or new values.
 // Once an account is purged, the reasons of its earlier changes are no longer returned. The next
-// pass deletes them, and the reason of the purge, too.
+// erasure compaction deletes them, and the reason of the purge, too.
 type ChangeServiceServer interface {
 	// Streams the changes of all accounts, in the order in which they took effect, and goes on as new
 	// ones happen. Every message has a cursor. After the stream has ended, for whatever reason, a new

@@ -193,24 +193,24 @@ const (
 	// A node has no data, and neither creates nor joins a cluster. The message says what it waits
 	// for.
 	AlarmKind_ALARM_KIND_NOT_FOUNDED AlarmKind = 18
-	// Another node has this cluster's id, but belongs to a cluster that was founded separately. The
-	// later of the two refuses clients.
+	// Another node has this cluster's id, but belongs to a cluster that was bootstrapped separately.
+	// The later of the two refuses clients.
 	AlarmKind_ALARM_KIND_TWO_CLUSTERS AlarmKind = 19
-	// With an empty disk, the node would found a second cluster, or would not find its own. The
+	// With an empty disk, the node would bootstrap a second cluster, or would not find its own. The
 	// message names the setting to change.
 	AlarmKind_ALARM_KIND_MAY_FOUND_AGAIN AlarmKind = 20
-	// A realm or a caller has used 80 % of its share of storage.
+	// A realm or a caller has used 80 % of its storage quota.
 	AlarmKind_ALARM_KIND_SHARE_NEARLY_USED AlarmKind = 21
 	// A daily limit keeps a realm's rules for retention from deleting all that is due.
 	AlarmKind_ALARM_KIND_RETENTION_BEHIND AlarmKind = 22
-	// A duty has failed for five minutes, or has taken no step for half an hour. The message names
-	// the duty and its error.
+	// A background task has failed for five minutes, or has made no progress for half an hour. The
+	// message names the task and its error.
 	AlarmKind_ALARM_KIND_DUTY_STUCK AlarmKind = 23
 	// The clocks of the nodes have leapt together, or time has passed while no node ran. What cannot
 	// be undone is held back. The message gives the size of the leap, and what to do.
 	AlarmKind_ALARM_KIND_CLOCK_LEAPT AlarmKind = 24
-	// A restore has replaced this cluster, so it takes no writes. Or its backup place says so in a
-	// file that cannot be trusted, and it goes on. The message says which.
+	// A restore has replaced this cluster, so it takes no writes. Or an untrusted file in its backup
+	// location claims that, and the cluster still takes writes. The message says which.
 	AlarmKind_ALARM_KIND_CLUSTER_REPLACED AlarmKind = 25
 	// The node cannot read the keys of an issuer of tokens. The keys that it knows stay in use until
 	// it restarts.
@@ -743,12 +743,12 @@ type NodeStatus struct {
 	LogLevel string `protobuf:"bytes,10,opt,name=log_level,json=logLevel,proto3" json:"log_level,omitempty"`
 	// The serial number of its certificate, in hexadecimal digits. Empty: it has none.
 	CertificateSerialNumber string `protobuf:"bytes,11,opt,name=certificate_serial_number,json=certificateSerialNumber,proto3" json:"certificate_serial_number,omitempty"`
-	// The last moment that can be restored from scheduled backups, as far as this node knows. Unset:
-	// it knows of no archived log.
+	// The latest point in time that can be restored from scheduled backups, as far as this node
+	// knows. Unset: it knows of no archived log.
 	LogArchiveTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=log_archive_time,json=logArchiveTime,proto3" json:"log_archive_time,omitempty"`
-	// Its passes and its keys. Unset in releases before 0.3.0.
+	// The state of its erasure compactions and of its keys. Unset in releases before 0.3.0.
 	Privacy *NodePrivacy `protobuf:"bytes,13,opt,name=privacy,proto3" json:"privacy,omitempty"`
-	// Its background work. Only the leader lists the duties of a leader.
+	// Its background tasks. Tasks that run only on the leader are listed only there.
 	Duties []*DutyStatus `protobuf:"bytes,14,rep,name=duties,proto3" json:"duties,omitempty"`
 	// How far back the change log and each kind of audit record reach. Logs without records are left
 	// out.
@@ -892,7 +892,7 @@ func (x *NodeStatus) GetLogs() []*LogReach {
 	return nil
 }
 
-// Work that a node repeats by itself, in rounds.
+// A background task, which a node runs in rounds.
 type DutyStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name, such as `realm_purges`.
@@ -903,11 +903,11 @@ type DutyStatus struct {
 	Ratio *float64 `protobuf:"fixed64,3,opt,name=ratio,proto3,oneof" json:"ratio,omitempty"`
 	// When a round last ended without an error.
 	SuccessTime *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=success_time,json=successTime,proto3" json:"success_time,omitempty"`
-	// The last error, also if the duty has succeeded since.
+	// The last error, even if the task has succeeded since.
 	LastError string `protobuf:"bytes,5,opt,name=last_error,json=lastError,proto3" json:"last_error,omitempty"`
 	// When that error happened.
 	ErrorTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=error_time,json=errorTime,proto3" json:"error_time,omitempty"`
-	// Whether the duty has not got past that error yet.
+	// Whether the task is still failing with that error.
 	Failing       bool `protobuf:"varint,7,opt,name=failing,proto3" json:"failing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1070,11 +1070,13 @@ type NodePrivacy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its files no longer contain what was erased up to this number of the ledger.
 	CleanNumber uint64 `protobuf:"varint,1,opt,name=clean_number,json=cleanNumber,proto3" json:"clean_number,omitempty"`
-	// The part of its files that its pass has rewritten, from 0 to 1. Unset: it makes no pass.
+	// The fraction of its files that the erasure compaction has rewritten, from 0 to 1. Unset: none
+	// is running.
 	PassRatio *float64 `protobuf:"fixed64,2,opt,name=pass_ratio,json=passRatio,proto3,oneof" json:"pass_ratio,omitempty"`
-	// What its pass waits for, for people. Empty: nothing.
+	// What its erasure compaction waits for, as text for operators. Empty: nothing.
 	PassObstacle string `protobuf:"bytes,3,opt,name=pass_obstacle,json=passObstacle,proto3" json:"pass_obstacle,omitempty"`
-	// On the leader: what delays the next pass, the ledger or the stage `final`, for people.
+	// On the leader: what delays the next erasure compaction, the ledger or the stage `final`, as
+	// text for operators.
 	LeaderObstacles []string `protobuf:"bytes,4,rep,name=leader_obstacles,json=leaderObstacles,proto3" json:"leader_obstacles,omitempty"`
 	// When the oldest erasure that is not clean on all members took effect. Unset: there is none.
 	OldestUncleanTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest_unclean_time,json=oldestUncleanTime,proto3" json:"oldest_unclean_time,omitempty"`
@@ -1839,13 +1841,13 @@ func (x *SnapshotProgress) GetTimeLeft() *durationpb.Duration {
 // Request of InitCluster.
 type InitClusterRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Go on if the backup place cannot be reached. A place that answers and knows the cluster's id
-	// still prevents the founding.
+	// Continue if the backup location cannot be reached. A location that answers and knows the
+	// cluster's id still prevents the bootstrap.
 	WithoutAskingBackups bool `protobuf:"varint,1,opt,name=without_asking_backups,json=withoutAskingBackups,proto3" json:"without_asking_backups,omitempty"`
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,2,opt,name=context,proto3" json:"context,omitempty"`
-	// Go on if no node answers at an address in `cluster.join`. A node that answers and belongs to
-	// the cluster still prevents the founding.
+	// Continue if no node answers at an address in `cluster.join`. A node that answers and belongs to
+	// the cluster still prevents the bootstrap.
 	WithoutSilentNodes bool `protobuf:"varint,3,opt,name=without_silent_nodes,json=withoutSilentNodes,proto3" json:"without_silent_nodes,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
@@ -3583,7 +3585,7 @@ type GetOverviewResponse struct {
 	Nodes []*NodeOverview `protobuf:"bytes,4,rep,name=nodes,proto3" json:"nodes,omitempty"`
 	// The newest complete backup. Unset: the cluster knows of none.
 	LastBackup *Backup `protobuf:"bytes,5,opt,name=last_backup,json=lastBackup,proto3" json:"last_backup,omitempty"`
-	// At most 50 realms: those that have used most of their share of storage, then the largest.
+	// At most 50 realms: those that have used most of their storage quota, then the largest.
 	Realms []*RealmOverview `protobuf:"bytes,6,rep,name=realms,proto3" json:"realms,omitempty"`
 	// The number of all realms that are not deleted.
 	RealmCount uint64 `protobuf:"varint,7,opt,name=realm_count,json=realmCount,proto3" json:"realm_count,omitempty"`
@@ -3698,7 +3700,7 @@ func (x *GetOverviewResponse) GetStopTimes() map[string]*timestamppb.Timestamp {
 	return nil
 }
 
-// The size and the share of a realm.
+// The size, the quota and the rate limit of a realm.
 type RealmOverview struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The last part of its name.
@@ -4584,7 +4586,7 @@ type Backup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name in the folder or bucket.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The moment whose state the backup contains.
+	// The point in time whose state the backup contains.
 	StateTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=state_time,json=stateTime,proto3" json:"state_time,omitempty"`
 	// Its size.
 	SizeBytes     uint64 `protobuf:"varint,3,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`

@@ -65,7 +65,8 @@ type ClusterServiceClient interface {
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 	// Creates a new, empty cluster from the nodes in this node's `cluster.initial_members`. Does
 	// nothing if this node, or one that it can ask, belongs to the cluster already. Errors:
-	// NODE_NOT_SERVING while a founder or the backup place does not answer, FOUNDING_REFUSED.
+	// NODE_NOT_SERVING while an initial member or the backup location does not answer,
+	// FOUNDING_REFUSED.
 	InitCluster(ctx context.Context, in *InitClusterRequest, opts ...grpc.CallOption) (*InitClusterResponse, error)
 	// Adds a node that receives the log but does not vote. The node must be running, with this
 	// cluster's id and an empty data directory. Errors: INVALID_FIELD if the client or admin address
@@ -350,7 +351,8 @@ type ClusterServiceServer interface {
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	// Creates a new, empty cluster from the nodes in this node's `cluster.initial_members`. Does
 	// nothing if this node, or one that it can ask, belongs to the cluster already. Errors:
-	// NODE_NOT_SERVING while a founder or the backup place does not answer, FOUNDING_REFUSED.
+	// NODE_NOT_SERVING while an initial member or the backup location does not answer,
+	// FOUNDING_REFUSED.
 	InitCluster(context.Context, *InitClusterRequest) (*InitClusterResponse, error)
 	// Adds a node that receives the log but does not vote. The node must be running, with this
 	// cluster's id and an empty data directory. Errors: INVALID_FIELD if the client or admin address

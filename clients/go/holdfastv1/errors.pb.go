@@ -210,17 +210,17 @@ const (
 	Reason_REASON_REALM_EXISTS Reason = 58
 	// NOT_FOUND: the realm was deleted. metadata `purge_time_ms`, until when that can be undone.
 	Reason_REASON_REALM_DELETED Reason = 59
-	// RESOURCE_EXHAUSTED: the realm or the caller has sent more requests than its share allows. Wait
-	// as long as `RetryInfo` says. metadata `share`, which is `realm` or `caller`, and `limit`.
+	// RESOURCE_EXHAUSTED: the realm or the caller has sent more requests than its rate limit allows.
+	// Wait as long as `RetryInfo` says. metadata `share`, which is `realm` or `caller`, and `limit`.
 	Reason_REASON_RATE_SHARE_USED Reason = 60
-	// RESOURCE_EXHAUSTED: the realm or the caller would store more bytes than its share allows.
+	// RESOURCE_EXHAUSTED: the realm or the caller would store more bytes than its quota allows.
 	// Deletes and reads still work. metadata `share` and `limit`, as above.
 	Reason_REASON_STORAGE_SHARE_USED Reason = 61
 	// FAILED_PRECONDITION: the call needs a root key, but the cluster has none or the leader cannot
 	// use it. The message says why.
 	Reason_REASON_ROOT_KEY_MISSING Reason = 62
-	// FAILED_PRECONDITION: the backup place knows a cluster with this id, or this node cannot create
-	// a cluster. The message says what to do instead.
+	// FAILED_PRECONDITION: the backup location knows a cluster with this id, or this node cannot
+	// create a cluster. The message says what to do instead.
 	Reason_REASON_FOUNDING_REFUSED Reason = 63
 	// FAILED_PRECONDITION: GiveUpSecrets has changed nothing, because the secrets may still be saved.
 	// The message says how.

@@ -90,7 +90,8 @@ const (
 	KeyState_KEY_STATE_PROPOSED KeyState = 2
 	// Older rows are being sealed with the newest data key.
 	KeyState_KEY_STATE_RESEALING KeyState = 3
-	// All secrets are sealed with the newest data key. Files have earlier copies until the next pass.
+	// All secrets are sealed with the newest data key. Files have earlier copies until the next
+	// erasure compaction.
 	KeyState_KEY_STATE_SEALED KeyState = 4
 	// The secrets are being deleted after GiveUpSecrets. No node is ready until that is done.
 	KeyState_KEY_STATE_GIVING_UP KeyState = 5
@@ -1025,11 +1026,11 @@ type GetErasureReceiptResponse struct {
 	// The receipt: a signed note (c2sp.org/signed-note), whose lines have the form `name: value`. It
 	// is checked with `KeyStatus.verifier_key`.
 	Note string `protobuf:"bytes,1,opt,name=note,proto3" json:"note,omitempty"`
-	// Whether the erasure is in the ledger outside the cluster, so that restores repeat it.
+	// Whether the erasure is in the ledger outside the cluster, so that restores re-apply it.
 	Recorded bool `protobuf:"varint,2,opt,name=recorded,proto3" json:"recorded,omitempty"`
 	// Whether every member has removed the data from its files.
 	Clean bool `protobuf:"varint,3,opt,name=clean,proto3" json:"clean,omitempty"`
-	// Whether the backup place has no backup and no log from before that.
+	// Whether the backup location has no backup and no log from before that.
 	IsFinal bool `protobuf:"varint,4,opt,name=is_final,json=isFinal,proto3" json:"is_final,omitempty"`
 	// The consumers that were registered before the purge, and have acknowledged it.
 	AcknowledgedConsumers []string `protobuf:"bytes,5,rep,name=acknowledged_consumers,json=acknowledgedConsumers,proto3" json:"acknowledged_consumers,omitempty"`
@@ -1432,7 +1433,7 @@ type ErasureStatus struct {
 	LastNumber uint64 `protobuf:"varint,1,opt,name=last_number,json=lastNumber,proto3" json:"last_number,omitempty"`
 	// These are in the ledger outside the cluster.
 	RecordedNumber uint64 `protobuf:"varint,2,opt,name=recorded_number,json=recordedNumber,proto3" json:"recorded_number,omitempty"`
-	// Members make passes for these, or have made them.
+	// Members run erasure compactions for these, or have run them.
 	OrderedNumber uint64 `protobuf:"varint,3,opt,name=ordered_number,json=orderedNumber,proto3" json:"ordered_number,omitempty"`
 	// All members have removed these from their files.
 	CleanNumber uint64 `protobuf:"varint,4,opt,name=clean_number,json=cleanNumber,proto3" json:"clean_number,omitempty"`

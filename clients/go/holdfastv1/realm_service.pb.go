@@ -399,7 +399,7 @@ type RealmUsage struct {
 	// The records of the accounts, as `max_record_bytes` counts them, and the keys and values of the
 	// items with 16 bytes more for each.
 	StoredBytes uint64 `protobuf:"varint,4,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
-	// The bytes of the items that count against the shares of callers.
+	// The bytes of the items that count against the quotas of callers.
 	StoredBytesByCaller map[string]uint64 `protobuf:"bytes,5,rep,name=stored_bytes_by_caller,json=storedBytesByCaller,proto3" json:"stored_bytes_by_caller,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
