@@ -28,7 +28,7 @@ use crate::{
 };
 
 /// The estimated disk space of a typical account. `docs/performance.md` has measurements of this
-/// and of the copy rate.
+/// and of the copy rate. The rate below is about half of the measured one, for slower machines.
 const DISK_BYTES_PER_ACCOUNT: u64 = 704;
 const COPIED_USERS_PER_SECOND: u32 = 3_500;
 
