@@ -170,7 +170,8 @@ pub enum Erasure {
     Withdrawn {
         /// The accounts that have held the key.
         accounts: Vec<AccountId>,
-        /// The id of the destroyed key, or the [`wildcard_purpose_key_id`] for all keys of its purpose.
+        /// The id of the destroyed key, or the [`wildcard_purpose_key_id`] for all keys of its
+        /// purpose.
         key: PurposeKeyId,
     },
     /// The purge of the realm has begun.

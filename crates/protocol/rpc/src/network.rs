@@ -22,8 +22,8 @@ use crate::pipe::Call;
 /// A connection as the server receives it, with the calls that the client opens on it.
 pub(crate) type AcceptedConnection = (ConnectionEndGuard, mpsc::UnboundedReceiver<Call>);
 
-/// A sent message, as reported to the network's [listener](set_message_listener). The message may never
-/// arrive.
+/// A sent message, as reported to the network's [listener](set_message_listener). The message may
+/// never arrive.
 #[derive(Debug, Clone)]
 pub struct SentMessage {
     /// The machine that sends the message.

@@ -335,8 +335,8 @@ pub fn list_items(message: v1::ListItemsRequest) -> Result<ListItems, Rejection>
                 if ![WILDCARD, HELD_ITEMS_COLLECTION].contains(&collection) {
                     check.check_collection_name("parent", collection);
                 }
-                // A key filter across all collections is refused, because its errors would reveal key
-                // prefixes of collections that the caller may not read.
+                // A key filter across all collections is refused, because its errors would reveal
+                // key prefixes of collections that the caller may not read.
                 for (field, key) in [
                     ("prefix", &prefix),
                     ("start_key", &start_key),

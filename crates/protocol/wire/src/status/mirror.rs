@@ -50,9 +50,8 @@ pub(super) fn account_differs_error(paths: &[String]) -> Problem {
 pub fn differing_paths(result: &v1::ImportItemResult) -> String {
     let violations = result.violations.iter();
     let paths = violations.map(|one| {
-        one.description
-            .strip_prefix(DIFFERING_PATHS_PREFIX)
-            .unwrap_or(&one.field)
+        let subfields = one.description.strip_prefix(DIFFERING_PATHS_PREFIX);
+        subfields.unwrap_or(&one.field)
     });
     paths.collect::<Vec<_>>().join(", ")
 }
