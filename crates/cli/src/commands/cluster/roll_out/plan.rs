@@ -276,7 +276,7 @@ fn check_remaining_voters(leader: &v1::ShardStatus, layout: &PodLayout) -> Resul
             Exit::Conflict,
             format!("only {left} of {now} voters would be left"),
         )
-        .hint("first add the new nodes as standbys, in an upgrade of their own"));
+        .hint("first add the new nodes as standbys (role `spare`), in an upgrade of their own"));
     }
     // Refuse to remove voters while standbys exist. The leader still has the old
     // `automation.voters`, so it would promote the standbys, and a promotion cannot be undone.
