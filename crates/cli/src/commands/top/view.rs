@@ -493,7 +493,7 @@ mod tests {
         let quiet = shown(vec![node(1, 0, 60), node(2, 0, 5)]);
         assert!(!quiet.contains("IN PROGRESS"), "{quiet}");
         assert!(
-            quiet.ends_with("can be restored: 1970-01-01T00:01:00Z"),
+            quiet.ends_with("restorable up to: 1970-01-01T00:01:00Z"),
             "{quiet}"
         );
         let busy = shown(vec![node(1, 7, 0)]);
