@@ -7,7 +7,7 @@ use crate::{Failure, bench, sim, workspace};
 
 /// The packages with tests that exist only in the simulation. In each package, these tests are a
 /// separate program called `simulated`.
-const SIMULATED_PACKAGES: [&str; 3] = ["holdfast-sim", "holdfast-rpc", "holdfast-consensus"];
+const SIMULATED_PACKAGES: [&str; 3] = ["holdfast-sim", "holdfast-network", "holdfast-consensus"];
 
 /// The tests of crates that the short run leaves out, as a filter of nextest. They try many
 /// crashes, damaged bytes or histories, and take as long as all others together. The short run

@@ -205,7 +205,7 @@ pub(super) fn surplus_tasks_by_location(
     let surplus = |(place, count): (&String, &usize)| {
         // Tasks of the simulated network are ignored. An unused connection to a member stays open,
         // as it does between real machines.
-        if place.starts_with("crates/protocol/rpc/") {
+        if place.starts_with("crates/testing/network/") {
             return None;
         }
         let more = count.saturating_sub(later.get(place).copied().unwrap_or_default());

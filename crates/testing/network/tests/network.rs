@@ -10,11 +10,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt};
-use holdfast_rpc::client::Grpc;
-use holdfast_rpc::codegen::http::uri::PathAndQuery;
-use holdfast_rpc::codegen::{BoxFuture, BoxMessage, BoxMessageStream, Service};
-use holdfast_rpc::transport::{Channel, Endpoint, NamedService, Server};
-use holdfast_rpc::{Code, Request, Response, Status, Streaming, bandwidth, network};
+use holdfast_network::client::Grpc;
+use holdfast_network::codegen::http::uri::PathAndQuery;
+use holdfast_network::codegen::{BoxFuture, BoxMessage, BoxMessageStream, Service};
+use holdfast_network::transport::{Channel, Endpoint, NamedService, Server};
+use holdfast_network::{Code, Request, Response, Status, Streaming, bandwidth, network};
 use madsim::runtime::{Handle, NodeHandle, Runtime};
 use tokio::time::{Instant, sleep};
 
