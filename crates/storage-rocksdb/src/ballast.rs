@@ -52,24 +52,14 @@ impl Ballast {
             Err(error) => return Err(error),
         };
         if held > 0 && (disk_free_bytes < self.bytes / 4 || self.bytes == 0) {
-            return self.release();
+            fs::remove_file(&self.path)?;
+            return Ok(BallastChange::Released(held));
         }
         if held < self.bytes && disk_free_bytes / 4 > self.bytes {
             self.create()?;
             return Ok(BallastChange::Created);
         }
         Ok(BallastChange::Unchanged)
-    }
-
-    /// Deletes the ballast file to free its disk space.
-    pub(crate) fn release(&self) -> io::Result<BallastChange> {
-        let held = match fs::metadata(&self.path) {
-            Ok(metadata) => metadata.len(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BallastChange::Unchanged),
-            Err(error) => return Err(error),
-        };
-        fs::remove_file(&self.path)?;
-        Ok(BallastChange::Released(held))
     }
 
     fn create(&self) -> io::Result<()> {

@@ -140,19 +140,6 @@ impl RocksEngine {
         self.syncer.fail_next_sync();
     }
 
-    /// Deletes the ballast, for an operator who needs the space now, and returns the number of
-    /// bytes freed. The ballast is created again once there is plenty of free space.
-    pub fn release_ballast(&self) -> Result<u64, EngineError> {
-        match self.core.ballast.release() {
-            Ok(crate::ballast::BallastChange::Released(bytes)) => Ok(bytes),
-            Ok(_) => Ok(0),
-            Err(error) => Err(EngineError::Io {
-                operation: "releasing the ballast",
-                message: error.to_string(),
-            }),
-        }
-    }
-
     /// Runs blocking work outside the async runtime. The work is finished even if the caller is
     /// cancelled.
     pub(crate) async fn run_blocking_task<T: Send + 'static>(

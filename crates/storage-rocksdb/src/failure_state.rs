@@ -132,6 +132,8 @@ fn damage_override_advice(damage_record_path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use holdfast_storage::engine::is_disk_full_message;
+
     use super::*;
 
     #[test]
@@ -162,8 +164,8 @@ mod tests {
         ] {
             let full = io::Error::from_raw_os_error(full.raw_os_error());
             let error = io_error("opening the store", Path::new("/data"), &full);
-            assert!(error.disk_is_full());
             let told = error.to_string();
+            assert!(is_disk_full_message(&told));
             assert!(
                 told.contains(text) && told.contains("free some space") && !told.contains("new id"),
                 "{told}"
@@ -172,10 +174,13 @@ mod tests {
             let root = tempfile::tempdir().unwrap();
             let failure_state = FailureState::new(root.path().join("DAMAGED"));
             failure_state.stop(error);
-            assert!(failure_state.check().unwrap_err().disk_is_full());
+            assert!(is_disk_full_message(
+                &failure_state.check().unwrap_err().to_string()
+            ));
         }
         let denied = io::Error::from_raw_os_error(rustix::io::Errno::ACCESS.raw_os_error());
-        assert!(!io_error("opening the store", Path::new("/data"), &denied).disk_is_full());
+        let error = io_error("opening the store", Path::new("/data"), &denied);
+        assert!(!is_disk_full_message(&error.to_string()));
     }
 
     #[test]

@@ -308,8 +308,8 @@ async fn usage_and_ballast() {
     assert!(usage.disk_total_bytes.unwrap() >= usage.disk_free_bytes.unwrap());
     assert_eq!(engine.stall(), WriteStallState::None);
 
-    assert_eq!(engine.release_ballast().unwrap(), 1 << 20);
-    assert_eq!(engine.release_ballast().unwrap(), 0);
+    let ballast = std::fs::metadata(root.path().join("ballast")).unwrap();
+    assert_eq!(ballast.len(), 1 << 20);
 }
 
 #[tokio::test]

@@ -189,7 +189,7 @@ fn assert_recovers(disk: &Path) {
 fn run_on_full_disk(disk: &Path, work: &str) {
     let directory = disk.join("data");
     let engine = open(&directory).unwrap();
-    engine.release_ballast().unwrap();
+    fs::remove_file(directory.join("ballast")).unwrap();
     let (mut written, mut synced) = (0, 0);
     let failed: Result<Infallible, EngineError> = runtime().block_on(async {
         loop {

@@ -65,21 +65,8 @@ pub enum EngineError {
     },
 }
 
-impl EngineError {
-    /// Whether the disk was full, or its quota used up. The stored data is intact, so the node can
-    /// be restarted once there is free space.
-    pub fn disk_is_full(&self) -> bool {
-        match self {
-            EngineError::Io { message, .. } | EngineError::Stopped { message } => {
-                is_disk_full_message(message)
-            }
-            EngineError::Damaged { .. } | EngineError::NotKept { .. } | EngineError::Locked { .. } => false,
-        }
-    }
-}
-
-/// Whether this error message reports a full disk or an exceeded quota. For callers that have only
-/// the message.
+/// Whether this error message reports a full disk or an exceeded quota. The stored data is intact
+/// then, so the node can be restarted once there is free space.
 pub fn is_disk_full_message(message: &str) -> bool {
     // The first two are the system's texts for ENOSPC and EDQUOT, which RocksDB repeats.
     let texts = ["no space left on device", "quota exceeded", "the disk is full"];

@@ -90,7 +90,8 @@ impl<'v> StagedWrites<'v> {
     }
 
     /// The net effect as a new batch.
-    pub fn into_batch(self) -> Batch {
+    #[cfg(test)]
+    pub(crate) fn into_batch(self) -> Batch {
         let mut batch = Batch::default();
         self.drain(&mut batch);
         batch

@@ -15,19 +15,13 @@ impl PrivacyService for Service {
         read list_consents(ListConsentsRequest);
         read batch_get_purpose_keys(BatchGetPurposeKeysRequest);
         read get_erasure_receipt(GetErasureReceiptRequest);
+        mutate record_consent(RecordConsentRequest),
+            |message| messages::record_consent(message, Default::default());
+        mutate acknowledge_changes(AcknowledgeChangesRequest),
+            |message| messages::acknowledge_changes(&message);
     }
 
     type ExportPersonalDataStream = personal_data::PersonalDataStream;
-
-    async fn record_consent(
-        &self,
-        request: Request<v1::RecordConsentRequest>,
-    ) -> Result<Response<v1::RecordConsentResponse>, Status> {
-        self.mutate(request, |message| {
-            messages::record_consent(message, Default::default())
-        })
-        .await
-    }
 
     async fn export_personal_data(
         &self,
@@ -45,13 +39,5 @@ impl PrivacyService for Service {
             .await
         })
         .await
-    }
-
-    async fn acknowledge_changes(
-        &self,
-        request: Request<v1::AcknowledgeChangesRequest>,
-    ) -> Result<Response<v1::AcknowledgeChangesResponse>, Status> {
-        self.mutate(request, |message| messages::acknowledge_changes(&message))
-            .await
     }
 }

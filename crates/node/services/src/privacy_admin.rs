@@ -32,6 +32,10 @@ impl PrivacyAdminService for Service {
     handlers! {
         read list_consumers(ListConsumersRequest);
         read list_retention_effects(ListRetentionEffectsRequest);
+        mutate forget(ForgetRequest), |message| messages::context(message.context);
+        mutate rotate_keys(RotateKeysRequest), |message| messages::context(message.context);
+        mutate give_up_secrets(GiveUpSecretsRequest), |message| messages::give_up_secrets(&message);
+        mutate delete_consumer(DeleteConsumerRequest), |message| messages::delete_consumer(&message);
     }
 
     async fn get_privacy_status(
@@ -64,38 +68,6 @@ impl PrivacyAdminService for Service {
             })
         })
         .await
-    }
-
-    async fn forget(
-        &self,
-        request: Request<v1::ForgetRequest>,
-    ) -> Result<Response<v1::ForgetResponse>, Status> {
-        self.mutate(request, |message| messages::context(message.context))
-            .await
-    }
-
-    async fn rotate_keys(
-        &self,
-        request: Request<v1::RotateKeysRequest>,
-    ) -> Result<Response<v1::RotateKeysResponse>, Status> {
-        self.mutate(request, |message| messages::context(message.context))
-            .await
-    }
-
-    async fn give_up_secrets(
-        &self,
-        request: Request<v1::GiveUpSecretsRequest>,
-    ) -> Result<Response<v1::GiveUpSecretsResponse>, Status> {
-        self.mutate(request, |message| messages::give_up_secrets(&message))
-            .await
-    }
-
-    async fn delete_consumer(
-        &self,
-        request: Request<v1::DeleteConsumerRequest>,
-    ) -> Result<Response<v1::DeleteConsumerResponse>, Status> {
-        self.mutate(request, |message| messages::delete_consumer(&message))
-            .await
     }
 }
 
