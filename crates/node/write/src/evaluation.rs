@@ -1,7 +1,5 @@
 //! Evaluates a request on the leader, and builds its answer.
 
-use holdfast_backup::time_text;
-use holdfast_storage::engine::EngineError;
 use std::collections::BTreeSet;
 
 use holdfast_accounts::{
@@ -14,10 +12,12 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::EVALUATIONS_TOTAL;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::{Shard, collections, rules};
+use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{
     AccessRules, Account, ClockUncertainty, Millis, Realm, Rejection, Role, Stamp, approximate_duration_text,
 };
+use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::{Problem, Reason};
 
 use crate::jobs::{Answer, Done};
@@ -238,7 +238,7 @@ pub(super) fn rejection_error(shard: &Shard, request: &Request, rejection: &Reje
             let why = format!(
                 "request ids from before {} are refused, because the cluster's time is or was {} ahead of its \
                  machines' clocks; the alarm CLOCK_LEAPT says what to do",
-                time_text(*oldest),
+                timestamp(*oldest),
                 approximate_duration_text(ahead_ms)
             );
             let problem = Problem::new(Reason::RequestIdExpired, why).fact("oldest_birth_ms", oldest.0);
