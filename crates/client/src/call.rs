@@ -134,11 +134,7 @@ impl Call<'_> {
             let hint =
                 metadata_text(status.metadata(), LEADER_HINT_KEY).or_else(|| self.leader_hint_in(&error));
             let news = update_routing_after_failure(self.endpoints, &error, hint, &address);
-            let progress = Progress {
-                attempts,
-                free_moves: (self.endpoints.len() as u32 - 1).saturating_sub(moves),
-                left: deadline.saturating_duration_since(Instant::now()),
-            };
+            let progress = self.progress(attempts, moves, deadline);
             unknown |= !error.had_no_effect();
             if unknown && self.effect == CallEffect::Plain {
                 break error;
@@ -158,7 +154,8 @@ impl Call<'_> {
                 // each other.
                 let is_untried = elsewhere && news && attempts <= 2;
                 let wait = if is_untried { Duration::ZERO } else { wait };
-                if sleep_before_retry(wait, deadline, &error, &address, attempts).await {
+                let last_start = self.last_retry_start(deadline, now.elapsed(), elsewhere);
+                if sleep_before_retry(wait, last_start, &error, &address, attempts).await {
                     continue;
                 }
             }
@@ -176,6 +173,26 @@ impl Call<'_> {
             left /= 2;
         }
         self.attempt_timeout.map_or(left, |timeout| timeout.min(left))
+    }
+
+    /// The state of the call after `attempts` attempts, of which `moves` went on to another node.
+    fn progress(&self, attempts: u32, moves: u32, deadline: Instant) -> Progress {
+        Progress {
+            attempts,
+            free_moves: (self.endpoints.len() as u32 - 1).saturating_sub(moves),
+            left: deadline.saturating_duration_since(Instant::now()),
+        }
+    }
+
+    /// The latest time at which a retry may start, after an attempt that `took` this long.
+    fn last_retry_start(&self, deadline: Instant, took: Duration, elsewhere: bool) -> Instant {
+        // The same node will probably take as long again. If the deadline cut that attempt off, an
+        // unknown outcome would replace the refusal, and no request ID could resolve it.
+        let needed = match self.effect {
+            CallEffect::Plain if !elsewhere => took.max(ATTEMPT_TIME_MIN),
+            _ => ATTEMPT_TIME_MIN,
+        };
+        deadline - needed
     }
 
     fn retry_policy(&self) -> RetryPolicy {
@@ -271,7 +288,7 @@ impl Call<'_> {
 /// Waits before a retry. Returns whether there is still time for it.
 async fn sleep_before_retry(
     wait: Duration,
-    deadline: Instant,
+    last_start: Instant,
     error: &ClientError,
     node: &str,
     attempt: u32,
@@ -283,7 +300,7 @@ async fn sleep_before_retry(
     }
     // The sleep may have taken longer than planned. An attempt without enough time would only make
     // the outcome less certain.
-    deadline.saturating_duration_since(Instant::now()) >= ATTEMPT_TIME_MIN
+    Instant::now() <= last_start
 }
 
 /// Converts a node's gRPC status into an error. The message names the address if the address may be
@@ -364,7 +381,33 @@ pub(crate) fn metadata_text<'m>(metadata: &'m MetadataMap, key: &str) -> Option<
 
 #[cfg(test)]
 mod tests {
+    use holdfast_wire::status::Problem;
+
     use super::*;
+    use crate::transport::Connector;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_refusal_is_not_replaced_by_a_retry_that_cannot_finish() {
+        let config = ClientConfig::default();
+        let endpoints = Endpoints::new(&["a:1".to_owned()], Connector::new(&config).unwrap(), 0).unwrap();
+        let call = Call {
+            config: &config,
+            endpoints: &endpoints,
+            nearby: None,
+            options: &CallOptions::deadline(Duration::from_secs(10)),
+            effect: CallEffect::Plain,
+            attempt_timeout: None,
+            on_client_port: false,
+            opens_stream: false,
+        };
+        let refuse = |_, _| async {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            Err::<Response<()>, _>(Problem::new(Reason::MemberLags, "no answer").to_status())
+        };
+        let error = call.run((), refuse).await.unwrap_err();
+        assert_eq!((error.reason.as_str(), error.attempts), ("MEMBER_LAGS", 2));
+        assert_eq!(error.outcome, Outcome::NotApplied);
+    }
 
     #[test]
     fn a_clock_that_is_wrong_is_told() {
