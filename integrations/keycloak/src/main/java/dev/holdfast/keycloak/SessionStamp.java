@@ -8,6 +8,7 @@ import java.util.stream.Stream;
 import org.keycloak.component.ComponentModel;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.UserModel;
+import org.keycloak.models.UserSessionModel;
 import org.keycloak.models.UserSessionProvider;
 import org.keycloak.services.ErrorPageException;
 import org.keycloak.services.messages.Messages;
@@ -26,6 +27,12 @@ import org.keycloak.sessions.AuthenticationSessionModel;
 final class SessionStamp implements Vault.Writer {
   static final String SETTING = "end_sessions";
   static final String NOTE = "holdfast.stamp";
+
+  /**
+   * The stamp that Keycloak's own change has given a session. It is a separate note, because each
+   * login writes {@link #NOTE} again, and may commit after a change that it has not seen.
+   */
+  private static final String RENEWED_NOTE = "holdfast.stamp.renewed";
 
   /** How long the mark of a change lasts if its server dies. */
   static final long CHANGE_S_MAX = 30;
@@ -62,6 +69,11 @@ final class SessionStamp implements Vault.Writer {
     if (!model.get(SETTING, "").matches("true|false|")) {
       throw new IllegalArgumentException(SETTING + " must be true or false");
     }
+  }
+
+  /** Whether the session began with this stamp, or was renewed to it. */
+  static boolean isOn(UserSessionModel one, String stamp) {
+    return stamp.equals(one.getNote(NOTE)) || stamp.equals(one.getNote(RENEWED_NOTE));
   }
 
   /** Empty if there is none to obey, as before the cluster's upgrade to 0.6.0 is final. */
@@ -157,9 +169,9 @@ final class SessionStamp implements Vault.Writer {
     Stream.concat(
             store.getUserSessionsStream(user.rows.realm(), user),
             store.getOfflineUserSessionsStream(user.rows.realm(), user))
-        .filter(one -> before.equals(one.getNote(NOTE)))
+        .filter(one -> isOn(one, before))
         .toList()
-        .forEach(one -> one.setNote(NOTE, after));
+        .forEach(one -> one.setNote(RENEWED_NOTE, after));
   }
 
   private void markUntilCommit() {

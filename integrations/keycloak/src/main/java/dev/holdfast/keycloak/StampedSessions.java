@@ -94,7 +94,7 @@ record StampedSessions(KeycloakSession session, UserSessionProvider store)
     // These began under an earlier release, or while there was no stamp to obey.
     all.stream().filter(one -> one.getNote(NOTE) == null).forEach(one -> one.setNote(NOTE, stamp));
     List<UserSessionModel> doubtful =
-        all.stream().filter(one -> !stamp.equals(one.getNote(NOTE))).toList();
+        all.stream().filter(one -> !SessionStamp.isOn(one, stamp)).toList();
     if (doubtful.isEmpty()) {
       return all;
     }
@@ -139,7 +139,7 @@ record StampedSessions(KeycloakSession session, UserSessionProvider store)
         continue;
       }
       String stamp = userOf(session, now).orElseThrow().stamp.value();
-      if (!stamp.isEmpty() && !stamp.equals(now.getNote(NOTE))) {
+      if (!stamp.isEmpty() && !SessionStamp.isOn(now, stamp)) {
         ended.add(one);
         outdated.add(now);
       }

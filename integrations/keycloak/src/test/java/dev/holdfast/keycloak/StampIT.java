@@ -21,6 +21,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
 import java.util.concurrent.FutureTask;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.junit.jupiter.api.BeforeAll;
@@ -228,6 +229,38 @@ class StampIT {
     visit.submit("password-new", "last", "password-confirm", "last", "logout-sessions", "on");
     assertEquals("in", visit.open(followed.address("auth", "")).page());
     assertEquals(List.of("login", "refused"), devices.use().subList(0, 2));
+  }
+
+  /** A login by cookie writes its stamp to the session, and may commit after a change has. */
+  @Test
+  void aLoginByCookieDuringAChangeKeepsItsSession() throws Exception {
+    unwatched.load(user("busy"));
+    String path = unwatched.path("busy");
+    var isDone = new AtomicBoolean();
+    List<FutureTask<Void>> browsers = new ArrayList<>();
+    for (int count = 0; count < 6; count++) {
+      Visit browser = unwatched.form("busy");
+      browsers.add(
+          new FutureTask<>(
+              () -> {
+                for (boolean isLast = false; !isLast; ) {
+                  isLast = isDone.get();
+                  assertEquals("in", browser.open(other(unwatched).address("auth", "")).page());
+                }
+                return null;
+              }));
+    }
+    browsers.forEach(browser -> new Thread(browser).start());
+    try {
+      for (int round = 0; round < 30; round++) {
+        unwatched.admin("PUT", path, Map.of("credentials", List.of(hash("round" + round))));
+      }
+    } finally {
+      isDone.set(true);
+    }
+    for (var browser : browsers) {
+      browser.get();
+    }
   }
 
   @Test
