@@ -147,7 +147,7 @@ pub(crate) enum Problem {
     Unreadable(#[from] io::Error),
     #[error("the node has no state yet")]
     NoState,
-    #[error("the node has not caught up with the cluster since its start")]
+    #[error("the node has not caught up with the cluster, or no other node has confirmed its state")]
     NotCaughtUp,
     #[error(transparent)]
     ViewLost(EngineError),

@@ -19,6 +19,8 @@ use crate::privacy;
 const SLOW_ARCHIVING_WARNING_DELAY: Duration = Duration::from_secs(5);
 /// A backup location that does not answer must not keep a node from starting.
 const STARTUP_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for another member to confirm its state.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest pause between two checks that the backup location does not list this node as
 /// stopped.
 const POLL_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -61,6 +63,16 @@ async fn withdraw_stop_record(shard: &Shard) -> Result<(), BackupError> {
 
 fn stop_records(shard: &Shard, place: &Place) -> StopRecords {
     StopRecords::new(place, &shard.node.cluster_id().to_string())
+}
+
+/// Lets another member confirm this node's state before the node leaves its group. An unconfirmed
+/// state is not archived, and a healthy follower has one for a moment after it skips an entry.
+pub async fn wait_for_confirmed_state(shard: &Shard) {
+    if shard.node.config.backup.is_some() {
+        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+        // After a timeout, `archive_remaining_log` tells the operator what to do.
+        let _ = shard.group.wait_state_confirmed(deadline).await;
+    }
 }
 
 /// Archives what the node has applied, and gives up at the deadline. The node must have left its

@@ -69,7 +69,7 @@ const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a shutdown waits for the other nodes' connections to close.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The final log archiving ends at the latest this long after the shutdown began. The earlier
-/// shutdown steps take at most 21 s, and the later ones 4 s. The systemd unit and the Helm chart
+/// shutdown steps take at most 23 s, and the later ones 4 s. The systemd unit and the Helm chart
 /// allow 60 s in all.
 const ARCHIVE_DEADLINE: Duration = Duration::from_secs(50);
 /// How long a shutdown waits for the last traces to be sent to the collector.
@@ -268,6 +268,7 @@ impl NodeHandle {
                 );
             }
             drop(tokio::time::timeout(AUDIT_FLUSH_TIMEOUT, audit::flush(&observer.calls)).await);
+            stopping::wait_for_confirmed_state(&observer.shard).await;
         }
         observer.node.lifecycle.advance(Phase::Stopped);
         for task in take_tasks(&self.background) {
