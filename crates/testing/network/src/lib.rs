@@ -15,7 +15,7 @@
 //! - a slow reader slows the writer down, and so does a link with a limited `bandwidth`.
 //!
 //! `network` simulates the network and its faults, `connection` one connection, and `pipe` one
-//! direction of one call. Generated code and the other crates use [`client`] and [`transport`].
+//! direction of one call. Generated code and the other crates use `client` and `transport`.
 #![cfg(madsim)]
 #![forbid(unsafe_code)]
 
