@@ -123,8 +123,7 @@ part_python() {
 part_typescript() {
     local chosen=()
     # This test counts which methods the library calls. It has used `Batch` since 0.4.0.
-    # Node runs every test if the pattern matches the name of their parent, `<root>`.
-    [ "$version" != 0.3.0 ] || chosen=(--test-name-pattern '^(?!concurrent calls share batches|<root>)')
+    [ "$version" != 0.3.0 ] || chosen=(--test-skip-pattern '^concurrent calls share batches')
     copy_todays clients/typescript
     take_released clients/typescript/test
     cd "$WORK/clients/typescript"
