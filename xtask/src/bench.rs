@@ -56,7 +56,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
 
 /// Builds the server and the program that counts its costs, and returns the command of the latter.
 pub(crate) fn costs(args: &[String]) -> Result<Command, Failure> {
-    let build = "build --profile costs --package holdfast-cli --package holdfast-costs --bins";
+    let build = "build --profile costs --package holdfast-cli --package holdfast-costs";
     // The environment overrides the profile, and the stored counts are from an incremental build.
     workspace::run(
         workspace::cargo()

@@ -138,13 +138,18 @@ impl Div<usize> for Counts {
     }
 }
 
-/// The dumps with the usual number of written rows, cheapest first. The others have an entry too
-/// many, or ended before the node had applied all.
-fn usual(mut dumps: Vec<&Dump>) -> Vec<&Dump> {
-    let rows = |dump: &Dump| dump.sum().rows_written() as u64;
-    dumps.sort_by_cached_key(|dump| (rows(dump), dump.sum().instructions() as u64));
-    let median = rows(dumps[dumps.len() / 2]);
-    dumps.retain(|dump| rows(dump) == median);
+/// The dumps of one node, cheapest first, from the windows in which it has written all the rows
+/// that the first node has. In the others, it had not applied the write yet. A single window is so
+/// long that this does not matter.
+fn complete_dumps(windows: &[Vec<Dump>], node: usize) -> Vec<&Dump> {
+    let rows = |dump: &Dump| dump.sum().rows_written();
+    let is_complete = |window: &&Vec<Dump>| windows.len() == 1 || rows(&window[node]) >= rows(&window[0]);
+    let mut dumps: Vec<&Dump> = windows
+        .iter()
+        .filter(is_complete)
+        .map(|window| &window[node])
+        .collect();
+    dumps.sort_by_cached_key(|dump| dump.sum().instructions() as u64);
     dumps
 }
 
@@ -153,13 +158,17 @@ pub(crate) struct Profile(Vec<(Counts, String)>);
 
 impl Profile {
     /// The counts for each of `units` calls or entries in a window. A window has a dump of each
-    /// node.
+    /// node, and that of a write begins with the leader's.
     ///
     /// Each function counts with its cheapest window. That leaves out the work that a node does by
     /// the clock, even if no single window is free of it.
-    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Self {
+    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Result<Self> {
         let of_node = |node: usize| {
-            let dumps = usual(windows.iter().map(|window| &window[node]).collect());
+            let dumps = complete_dumps(windows, node);
+            ensure!(
+                !dumps.is_empty(),
+                "a follower keeps lagging; run this on an idle machine"
+            );
             let least = |(name, first): (&String, &Counts)| {
                 let counts = |dump: &&Dump| dump.functions.get(name).copied().unwrap_or_default();
                 dumps.iter().map(counts).fold(*first, Counts::min)
@@ -169,9 +178,14 @@ impl Profile {
                 .iter()
                 .map(least)
                 .fold(Counts::default(), Add::add);
-            (sum / units, dumps[0].text.clone())
+            Ok((sum / units, dumps[0].text.clone()))
         };
-        Profile((0..windows.first().map_or(0, Vec::len)).map(of_node).collect())
+        let nodes = 0..windows.first().map_or(0, Vec::len);
+        nodes.map(of_node).collect::<Result<_>>().map(Profile)
+    }
+
+    pub(crate) fn per_node(self) -> impl Iterator<Item = Profile> {
+        self.0.into_iter().map(|node| Profile(vec![node]))
     }
 
     /// The sum of all nodes.
@@ -215,8 +229,12 @@ impl Callgrind {
             .arg(command.get_program())
             .args(command.get_args())
             // jemalloc trims a thread's cache at most every 10 ms. That is work by the clock, of
-            // which a slow node would do far more for each call.
-            .env("MALLOC_CONF", "tcache_gc_incr_bytes:1073741824");
+            // which a slow node would do far more for each call. Its background thread would spin
+            // under the slow clock.
+            .env(
+                "MALLOC_CONF",
+                "tcache_gc_incr_bytes:1073741824,background_thread:false,dirty_decay_ms:-1",
+            );
         for (name, value) in command.get_envs() {
             match value {
                 Some(value) => wrapped.env(name, value),
@@ -275,7 +293,7 @@ mod tests {
                     fn=write\ncfn=malloc_usable_size\ncalls=9 0\n0 9\ncfn=realloc\ncalls=1 0\n0 70\n\
                     fn=malloc\n0 760\ntotals: 800\n";
         let dump = || Dump::parse(text.into()).unwrap();
-        let profile = Profile::of(&[vec![dump(), dump()]], 4);
+        let profile = Profile::of(&[vec![dump(), dump()]], 4).unwrap();
         assert_eq!(profile.counts(), Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
     }
 
@@ -287,22 +305,22 @@ mod tests {
         };
         let windows = [(50, "heartbeat"), (90, "gauges"), (95, "sweep")].map(window);
         assert_eq!(
-            Profile::of(&windows, 1).counts(),
+            Profile::of(&windows, 1).unwrap().counts(),
             Counts([50.0, 0.0, 0.0, 0.0, 0.0])
         );
     }
 
     #[test]
-    fn a_window_that_has_missed_a_row_does_not_count() {
-        let window = |(own, rows): (u32, u32)| {
+    fn a_window_in_which_a_follower_has_missed_a_row_does_not_count() {
+        let dump = |(own, rows): (u32, u32)| {
             let puts = format!("cfn=rocksdb_writebatch_put_cf\ncalls={rows} 0\n0 1");
-            vec![Dump::parse(format!("fn=apply\n0 {own}\n{puts}\ntotals: {own}\n")).unwrap()]
+            Dump::parse(format!("fn=apply\n0 {own}\n{puts}\ntotals: {own}\n")).unwrap()
         };
-        let windows = [(50, 5), (95, 6), (90, 6), (99, 6), (120, 7)].map(window);
-        assert_eq!(
-            Profile::of(&windows, 1).counts(),
-            Counts([90.0, 0.0, 0.0, 6.0, 0.0])
-        );
+        let window = |follower| vec![dump((200, 6)), dump(follower)];
+        let windows = [(50, 5), (40, 0), (40, 0), (90, 6), (120, 9)].map(window);
+        let follower = Profile::of(&windows, 1).unwrap().per_node().last().unwrap();
+        assert_eq!(follower.counts(), Counts([90.0, 0.0, 0.0, 6.0, 0.0]));
+        assert!(Profile::of(&windows[..3], 1).is_err());
     }
 
     #[test]

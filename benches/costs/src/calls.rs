@@ -1,14 +1,17 @@
 //! Sends requests to one node. The libraries choose nodes and batches by timing, so their calls
 //! would not repeat.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::methods::Rpc;
+use holdfast_client::v1;
 use holdfast_client::v1::batch_service_client::BatchServiceClient;
-use holdfast_client::{new_request_id, v1};
+use holdfast_types::{Millis, RequestId};
 use prost::Message;
 use tonic::transport::Channel;
+
+use crate::clock::slow_time;
 
 /// The libraries send a trace with each call.
 const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
@@ -17,12 +20,28 @@ const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A connection to a port of a node.
-pub(crate) struct Connection(Channel);
+pub(crate) struct Connection {
+    channel: Channel,
+    clock_origin: Duration,
+}
 
 impl Connection {
-    pub(crate) fn to(address: &str) -> Result<Self> {
-        Ok(Connection(
-            Channel::from_shared(format!("http://{address}"))?.connect_lazy(),
+    /// `clock_origin`: the Unix time at which the node's clock became slow.
+    pub(crate) fn to(address: &str, clock_origin: Duration) -> Result<Self> {
+        Ok(Connection {
+            channel: Channel::from_shared(format!("http://{address}"))?.connect_lazy(),
+            clock_origin,
+        })
+    }
+
+    /// A request ID contains its creation time, and the node refuses one from its future.
+    fn new_request_id(&self) -> Result<RequestId> {
+        let now = slow_time(self.clock_origin, UNIX_EPOCH.elapsed()?);
+        let mut entropy = [0; 10];
+        getrandom::fill(&mut entropy).map_err(anyhow::Error::msg)?;
+        Ok(RequestId::from_parts(
+            Millis(now.as_millis().try_into()?),
+            entropy,
         ))
     }
 
@@ -33,7 +52,7 @@ impl Connection {
         R: Message + Default + 'static,
     {
         for id in requests.iter_mut().filter_map(Rpc::request_id_mut) {
-            *id = new_request_id().to_string();
+            *id = self.new_request_id()?.to_string();
         }
         let responses = match requests.len() {
             1 => self
@@ -53,7 +72,7 @@ impl Connection {
         let mut request = tonic::Request::new(request);
         request.set_timeout(TIMEOUT);
         request.metadata_mut().insert("traceparent", TRACEPARENT.parse()?);
-        let mut grpc = tonic::client::Grpc::new(self.0.clone());
+        let mut grpc = tonic::client::Grpc::new(self.channel.clone());
         grpc.ready().await?;
         let (path, codec) = (format!("/{}", M::METHOD.name), tonic_prost::ProstCodec::default());
         Ok(grpc.unary(request, path.parse()?, codec).await?.into_inner())
@@ -68,7 +87,7 @@ impl Connection {
             ..v1::BatchedCall::default()
         };
         let calls = requests.iter().map(call).collect();
-        let mut stub = BatchServiceClient::new(self.0.clone());
+        let mut stub = BatchServiceClient::new(self.channel.clone());
         let mut batch = tonic::Request::new(v1::BatchRequest { calls });
         batch.set_timeout(TIMEOUT);
         let mut messages = stub.batch(batch).await?.into_inner();

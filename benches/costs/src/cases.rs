@@ -1,30 +1,32 @@
 //! What is counted.
 //!
-//! A node also works by the clock: heartbeats, gauges and background tasks. So a case repeats its
-//! calls in many short *windows*, and only the work that all of them have is counted.
+//! A node also works by the clock: heartbeats, gauges and background tasks. Its slow clock makes
+//! them rare. A case also repeats its calls in several short *windows*, and only the work that all
+//! of them have is counted.
 
 use std::ops::Range;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
 use crate::callgrind::{Callgrind, Dump, Profile};
+use crate::clock::slow_time;
 use crate::cluster::{Cluster, Node};
 use crate::people;
 
 /// The calls in a batch.
 const BATCH: usize = 32;
-const WINDOWS: usize = 16;
-/// After a write, the followers get this long to learn of the commit. Otherwise chance would decide
-/// whether the news needs a message of its own.
-const COMMIT_NEWS: Duration = Duration::from_millis(25);
+const WINDOWS: usize = 12;
+/// After a write, the followers get this long to learn of the commit, and to apply the entry.
+const FOLLOWER_DELAY: Duration = Duration::from_millis(150);
 /// The sessions that expire together. Their removal must dwarf the wait for the next sweep.
 const EXPIRING: usize = 64 * BATCH;
 
 /// The nodes that a row counts, as positions in [`Cluster::nodes`].
 const LEADER: Range<usize> = 0..1;
 const FOLLOWER: Range<usize> = 1..2;
+const LEADER_AND_FOLLOWER: Range<usize> = 0..2;
 const ALL_NODES: Range<usize> = 0..3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,17 +77,20 @@ impl Case {
         if self == Case::Expiry {
             return Ok(vec![(format!("{name}, in batches"), expiry(cluster).await?)]);
         }
-        let places = match self {
-            Case::LogEntry => vec![(" on the leader", LEADER), (" on a follower", FOLLOWER)],
-            Case::Extension | Case::Login => vec![("", ALL_NODES)],
-            _ => vec![("", FOLLOWER)],
+        let nodes = match self {
+            Case::LogEntry => LEADER_AND_FOLLOWER,
+            Case::Extension | Case::Login => ALL_NODES,
+            _ => FOLLOWER,
         };
         // Each case has people of its own, so no other case has read their rows.
         let (mut rows, mut next) = (Vec::new(), self as usize * 2_500);
-        for (place, nodes) in places {
-            for (form, size) in [("alone".to_owned(), 1), (format!("batch of {BATCH}"), BATCH)] {
-                let profile = self.profile(cluster, nodes.clone(), size, &mut next).await?;
-                rows.push((format!("{name}{place}, {form}"), profile));
+        for (form, size) in [("alone".to_owned(), 1), (format!("batch of {BATCH}"), BATCH)] {
+            let profile = self.profile(cluster, nodes.clone(), size, &mut next).await?;
+            if self == Case::LogEntry {
+                let labels = ["the leader", "a follower"].map(|node| format!("{name} on {node}, {form}"));
+                rows.extend(labels.into_iter().zip(profile.per_node()));
+            } else {
+                rows.push((format!("{name}, {form}"), profile));
             }
         }
         cluster.check_leader().await?;
@@ -104,12 +109,10 @@ impl Case {
             // Each window would find more blocks in RocksDB's cache, so there is only one.
             (Case::ColdCheck, 1) => (256, 1),
             (Case::ColdCheck, _) => (32, 1),
-            (Case::CachedCheck | Case::Get, 1) => (64, WINDOWS),
-            (Case::CachedCheck | Case::Get, _) => (16, WINDOWS),
-            // Short, so that most windows miss the entry of the audit log.
-            (Case::Login, 1) => (2, WINDOWS),
-            (_, 1) => (4, WINDOWS),
-            _ => (2, WINDOWS),
+            (Case::CachedCheck | Case::Get, 1) => (32, WINDOWS),
+            (Case::CachedCheck | Case::Get, _) => (8, WINDOWS),
+            // One write, or else a slow follower would sync and apply two entries together.
+            _ => (1, WINDOWS),
         };
         let is_cold = matches!(self, Case::ColdCheck | Case::Login);
         let mut send = async |sends: usize| {
@@ -130,7 +133,7 @@ impl Case {
         for _ in 0..windows {
             all.push(window(&cluster.nodes[nodes.clone()], send(sends)).await?);
         }
-        Ok(Profile::of(&all, units))
+        Profile::of(&all, units)
     }
 
     async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {
@@ -141,7 +144,7 @@ impl Case {
             Case::Extension | Case::LogEntry => people::extend(leader, people).await?,
             Case::Login | Case::Expiry => people::log_in(leader, people, None).await?,
         }
-        sleep(COMMIT_NEWS).await;
+        sleep(FOLLOWER_DELAY).await;
         Ok(())
     }
 }
@@ -163,8 +166,9 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
     let (began, first) = (Instant::now(), people::ACCOUNTS - EXPIRING - BATCH);
     people::log_in(&leader.connection, first..first + BATCH, None).await?;
     let end = SystemTime::now() + Duration::from_secs(15) + began.elapsed() * 4;
+    let end_on_nodes = UNIX_EPOCH + slow_time(cluster.clock_origin, end.duration_since(UNIX_EPOCH)?);
     for from in (first + BATCH..people::ACCOUNTS).step_by(BATCH) {
-        people::log_in(&leader.connection, from..from + BATCH, Some(end)).await?;
+        people::log_in(&leader.connection, from..from + BATCH, Some(end_on_nodes)).await?;
     }
     cluster.tell_all("instrumentation on")?;
     let left = end.duration_since(SystemTime::now() + Duration::from_secs(1));
@@ -176,10 +180,10 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
                 began.elapsed() < Duration::from_secs(300),
                 "the sessions are not removed"
             );
-            sleep(Duration::from_millis(500)).await;
+            sleep(Duration::from_secs(3)).await;
         }
         Ok(())
     };
     let only = window(&cluster.nodes[ALL_NODES], removed).await?;
-    Ok(Profile::of(&[only], EXPIRING))
+    Profile::of(&[only], EXPIRING)
 }

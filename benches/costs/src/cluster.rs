@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
 use holdfast_client::{CallOptions, Client, ClientConfig, new_request_id, v1};
@@ -13,6 +13,7 @@ use tempfile::TempDir;
 
 use crate::callgrind::Callgrind;
 use crate::calls::Connection;
+use crate::clock::ORIGIN_VARIABLE;
 
 /// One worker thread, because idle workers steal and spin by chance. Rare heartbeats, because
 /// Callgrind makes a node fifty times slower. So much memory and log that no snapshot is due.
@@ -29,9 +30,9 @@ log_entries = 10000000
 ballast_mib = 0
 
 [raft]
-heartbeat_ms = 1000
-election_timeout_ms_min = 5000
-election_timeout_ms_max = 6500
+heartbeat_ms = 500
+election_timeout_ms_min = 1500
+election_timeout_ms_max = 2000
 ";
 
 /// How long nodes may take to start or stop.
@@ -47,6 +48,8 @@ pub(crate) struct Node {
 pub(crate) struct Cluster {
     /// The leader comes first. Empty until the nodes run under Callgrind.
     pub(crate) nodes: Vec<Node>,
+    /// The Unix time at which these nodes got their slow clock.
+    pub(crate) clock_origin: Duration,
     program: PathBuf,
     layout: Layout,
     // The processes must end before their files are removed.
@@ -60,6 +63,7 @@ impl Cluster {
         let base_port = free_base_port_from(21_600).context("there are no free ports")?;
         let mut cluster = Cluster {
             nodes: Vec::new(),
+            clock_origin: Duration::ZERO,
             program: program.canonicalize().context("cannot find the program")?,
             layout: Layout::new(base_port, &new_request_id().to_string()),
             processes: Processes::default(),
@@ -101,17 +105,24 @@ impl Cluster {
         // A start flushes the log. The compaction that follows must not run into the counts.
         self.restart().await?;
         self.processes.kill_all();
+        let library = std::env::current_exe()?.with_file_name("libholdfast_slow_clock.so");
+        // The loader only warns of a missing library.
+        ensure!(library.exists(), "{} is not built", library.display());
+        let origin = Duration::from_millis(UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
+        self.clock_origin = origin;
         for node in self.local_nodes() {
             let directory = self.home.path().join(format!("dumps{}", node.id));
             fs::create_dir(&directory)?;
             let mut command = Callgrind::wrap(&node.serve_command(&self.program), &directory);
+            command.env("LD_PRELOAD", &library);
+            command.env(ORIGIN_VARIABLE.to_str()?, origin.as_millis().to_string());
             node.log_output(&mut command)?;
             self.processes.spawn(node.id, command)?;
             let pid = self.processes.pid(node.id)?;
             self.nodes.push(Node {
                 callgrind: Callgrind { pid, directory },
-                connection: Connection::to(&self.layout.address(Endpoint::Client, node.id))?,
-                admin: Connection::to(&self.layout.address(Endpoint::Admin, node.id))?,
+                connection: Connection::to(&self.layout.address(Endpoint::Client, node.id), origin)?,
+                admin: Connection::to(&self.layout.address(Endpoint::Admin, node.id), origin)?,
             });
         }
         let leader = self.leader().await?;

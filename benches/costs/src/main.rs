@@ -7,6 +7,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `cluster` | starts the nodes, with and without Callgrind |
+//! | `clock`, `lib.rs` | slow down the clock of the counted nodes |
 //! | `callgrind` | controls Callgrind, and reads its dumps |
 //! | `calls` | sends requests alone or in batches of a fixed size |
 //! | `people` | the accounts and their sessions |
@@ -17,6 +18,7 @@
 mod callgrind;
 mod calls;
 mod cases;
+mod clock;
 mod cluster;
 mod people;
 mod table;
