@@ -294,9 +294,10 @@ impl PeerService {
         let held =
             candidate.and_then(|id| Some((id, self.inner.peers.rollback_guard.last_index_stored_by(id)?)));
         match held {
-            Some((id, held)) if last < Some(held) => {
-                Err(Status::failed_precondition(rollback_message(id, last, held)))
-            }
+            Some((id, held)) if last < Some(held) => Err(Status::failed_precondition(format!(
+                "the vote request of node {id} lacks its acknowledged entry {held}. Either the request was \
+                 delayed, which is harmless, or the node's directory is an older copy, and the node will stop"
+            ))),
             _ => convert::vote_request_from_wire(request, self.inner.log.vote()),
         }
     }
