@@ -4,7 +4,6 @@
 //! counts are numbers of calls, so the server needs no code for them, and any release can be
 //! counted.
 
-use std::collections::HashMap;
 use std::fs;
 use std::ops::{Add, Div};
 use std::path::{Path, PathBuf};
@@ -68,45 +67,25 @@ impl Counts {
 /// What one node has done in one window.
 pub(crate) struct Dump {
     text: String,
-    /// For each function, its own instructions and the calls that it has made.
-    functions: HashMap<String, Counts>,
+    counts: Counts,
 }
 
 impl Dump {
     fn parse(text: String) -> Result<Self> {
-        let mut functions: HashMap<String, Counts> = HashMap::new();
-        let (mut counts, mut column, mut total) = (&mut Counts::default(), None, None);
-        let mut lines = text.lines();
-        while let Some(line) = lines.next() {
-            if let Some(function) = line.strip_prefix("fn=") {
-                counts = functions.entry(function.to_owned()).or_default();
-            } else if let Some(function) = line.strip_prefix("cfn=") {
+        let (mut counts, mut column, mut total) = (Counts::default(), None, None);
+        for line in text.lines() {
+            if let Some(function) = line.strip_prefix("cfn=") {
                 column = CALLS.iter().position(|(_, names)| is_among(function, names));
-            } else if let Some(calls) = line.strip_prefix("calls=") {
-                if let Some(column) = column {
-                    counts.0[1 + column] += first_number(calls)?;
-                }
-                // The next line has the instructions of the callee.
-                lines.next();
-            } else if let Some((position, instructions)) = line.split_once(' ')
-                && position.parse::<u64>().is_ok()
+            } else if let Some(calls) = line.strip_prefix("calls=")
+                && let Some(column) = column
             {
-                counts.0[0] += first_number(instructions)?;
+                counts.0[1 + column] += first_number(calls)?;
             } else if let Some(totals) = line.strip_prefix("totals: ") {
                 total = Some(first_number(totals)?);
             }
         }
-        let dump = Dump { text, functions };
-        let sum = dump.sum().instructions();
-        ensure!(
-            total.is_some_and(|total| total.total_cmp(&sum).is_eq()),
-            "the dump's {sum} instructions are not its total"
-        );
-        Ok(dump)
-    }
-
-    fn sum(&self) -> Counts {
-        self.functions.values().copied().fold(Counts::default(), Add::add)
+        counts.0[0] = total.context("the dump ends before its total")?;
+        Ok(Dump { text, counts })
     }
 }
 
@@ -138,21 +117,6 @@ impl Div<usize> for Counts {
     }
 }
 
-/// The dumps of one node, cheapest first, from the windows in which it has written all the rows
-/// that the first node has. In the others, it had not applied the write yet. A single window is so
-/// long that this does not matter.
-fn complete_dumps(windows: &[Vec<Dump>], node: usize) -> Vec<&Dump> {
-    let rows = |dump: &Dump| dump.sum().rows_written();
-    let is_complete = |window: &&Vec<Dump>| windows.len() == 1 || rows(&window[node]) >= rows(&window[0]);
-    let mut dumps: Vec<&Dump> = windows
-        .iter()
-        .filter(is_complete)
-        .map(|window| &window[node])
-        .collect();
-    dumps.sort_by_cached_key(|dump| dump.sum().instructions() as u64);
-    dumps
-}
-
 /// The counts of some nodes, each with its cheapest dump.
 pub(crate) struct Profile(Vec<(Counts, String)>);
 
@@ -160,28 +124,23 @@ impl Profile {
     /// The counts for each of `units` calls or entries in a window. A window has a dump of each
     /// node, and that of a write begins with the leader's.
     ///
-    /// Each function counts with its cheapest window. That leaves out the work that a node does by
-    /// the clock, even if no single window is free of it.
-    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Result<Self> {
+    /// Each count is the lowest of all windows, because periodic work only adds to it. A window is
+    /// left out if the node has written fewer rows in it than in its median window: it had not
+    /// applied the write yet.
+    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Self {
         let of_node = |node: usize| {
-            let dumps = complete_dumps(windows, node);
-            ensure!(
-                !dumps.is_empty(),
-                "a follower keeps lagging; run this on an idle machine"
-            );
-            let least = |(name, first): (&String, &Counts)| {
-                let counts = |dump: &&Dump| dump.functions.get(name).copied().unwrap_or_default();
-                dumps.iter().map(counts).fold(*first, Counts::min)
-            };
-            let sum = dumps[0]
-                .functions
+            let mut dumps: Vec<&Dump> = windows.iter().map(|window| &window[node]).collect();
+            dumps.sort_by_key(|dump| dump.counts.rows_written() as u64);
+            let usual_rows = dumps[(dumps.len() - 1) / 2].counts.rows_written();
+            dumps.retain(|dump| dump.counts.rows_written() >= usual_rows);
+            dumps.sort_by_key(|dump| dump.counts.instructions() as u64);
+            let least = dumps
                 .iter()
-                .map(least)
-                .fold(Counts::default(), Add::add);
-            Ok((sum / units, dumps[0].text.clone()))
+                .map(|dump| dump.counts)
+                .fold(dumps[0].counts, Counts::min);
+            (least / units, dumps[0].text.clone())
         };
-        let nodes = 0..windows.first().map_or(0, Vec::len);
-        nodes.map(of_node).collect::<Result<_>>().map(Profile)
+        Profile((0..windows.first().map_or(0, Vec::len)).map(of_node).collect())
     }
 
     pub(crate) fn per_node(self) -> impl Iterator<Item = Profile> {
@@ -293,34 +252,20 @@ mod tests {
                     fn=write\ncfn=malloc_usable_size\ncalls=9 0\n0 9\ncfn=realloc\ncalls=1 0\n0 70\n\
                     fn=malloc\n0 760\ntotals: 800\n";
         let dump = || Dump::parse(text.into()).unwrap();
-        let profile = Profile::of(&[vec![dump(), dump()]], 4).unwrap();
+        let profile = Profile::of(&[vec![dump(), dump()]], 4);
         assert_eq!(profile.counts(), Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
     }
 
     #[test]
-    fn background_work_does_not_count_although_each_window_has_some() {
-        let window = |(call, task): (u32, &str)| {
-            let text = format!("fn=call\n0 {call}\nfn={task}\n0 500\ntotals: {}\n", call + 500);
-            vec![Dump::parse(text).unwrap()]
-        };
-        let windows = [(50, "heartbeat"), (90, "gauges"), (95, "sweep")].map(window);
-        assert_eq!(
-            Profile::of(&windows, 1).unwrap().counts(),
-            Counts([50.0, 0.0, 0.0, 0.0, 0.0])
-        );
-    }
-
-    #[test]
-    fn a_window_in_which_a_follower_has_missed_a_row_does_not_count() {
-        let dump = |(own, rows): (u32, u32)| {
-            let puts = format!("cfn=rocksdb_writebatch_put_cf\ncalls={rows} 0\n0 1");
-            Dump::parse(format!("fn=apply\n0 {own}\n{puts}\ntotals: {own}\n")).unwrap()
+    fn periodic_work_and_a_late_follower_do_not_count() {
+        let dump = |(total, rows): (u32, u32)| {
+            let text = format!("cfn=rocksdb_writebatch_put_cf\ncalls={rows} 0\n0 1\ntotals: {total}\n");
+            Dump::parse(text).unwrap()
         };
         let window = |follower| vec![dump((200, 6)), dump(follower)];
-        let windows = [(50, 5), (40, 0), (40, 0), (90, 6), (120, 9)].map(window);
-        let follower = Profile::of(&windows, 1).unwrap().per_node().last().unwrap();
+        let windows = [(95, 6), (40, 1), (150, 11), (90, 6), (700, 6)].map(window);
+        let follower = Profile::of(&windows, 1).per_node().last().unwrap();
         assert_eq!(follower.counts(), Counts([90.0, 0.0, 0.0, 6.0, 0.0]));
-        assert!(Profile::of(&windows[..3], 1).is_err());
     }
 
     #[test]

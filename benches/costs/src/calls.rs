@@ -1,7 +1,7 @@
 //! Sends requests to one node. The libraries choose nodes and batches by timing, so their calls
 //! would not repeat.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use holdfast_api::methods::Rpc;
@@ -34,9 +34,14 @@ impl Connection {
         })
     }
 
+    /// The Unix time on the node's clock at this real time.
+    pub(crate) fn time_on_node(&self, real: SystemTime) -> Result<Duration> {
+        Ok(slow_time(self.clock_origin, real.duration_since(UNIX_EPOCH)?))
+    }
+
     /// A request ID contains its creation time, and the node refuses one from its future.
     fn new_request_id(&self) -> Result<RequestId> {
-        let now = slow_time(self.clock_origin, UNIX_EPOCH.elapsed()?);
+        let now = self.time_on_node(SystemTime::now())?;
         let mut entropy = [0; 10];
         getrandom::fill(&mut entropy).map_err(anyhow::Error::msg)?;
         Ok(RequestId::from_parts(

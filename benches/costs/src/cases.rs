@@ -1,8 +1,8 @@
 //! What is counted.
 //!
 //! A node also works by the clock: heartbeats, gauges and background tasks. Its slow clock makes
-//! them rare. A case also repeats its calls in several short *windows*, and only the work that all
-//! of them have is counted.
+//! them rare. A case also repeats its calls in several short *windows*, and the cheapest window
+//! is counted.
 
 use std::ops::Range;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -11,8 +11,7 @@ use anyhow::{Result, ensure};
 use tokio::time::sleep;
 
 use crate::callgrind::{Callgrind, Dump, Profile};
-use crate::clock::slow_time;
-use crate::cluster::{Cluster, Node};
+use crate::cluster::Cluster;
 use crate::people;
 
 /// The calls in a batch.
@@ -131,9 +130,9 @@ impl Case {
         };
         let mut all = Vec::new();
         for _ in 0..windows {
-            all.push(window(&cluster.nodes[nodes.clone()], send(sends)).await?);
+            all.push(window(cluster, nodes.clone(), send(sends)).await?);
         }
-        Profile::of(&all, units)
+        Ok(Profile::of(&all, units))
     }
 
     async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {
@@ -150,8 +149,13 @@ impl Case {
 }
 
 /// Counts what these nodes do during `work`.
-async fn window(nodes: &[Node], work: impl Future<Output = Result<()>>) -> Result<Vec<Dump>> {
-    let callgrinds: Vec<&Callgrind> = nodes.iter().map(|node| &node.callgrind).collect();
+async fn window(
+    cluster: &Cluster,
+    nodes: Range<usize>,
+    work: impl Future<Output = Result<()>>,
+) -> Result<Vec<Dump>> {
+    cluster.warm_page_cache()?;
+    let callgrinds: Vec<&Callgrind> = cluster.nodes[nodes].iter().map(|node| &node.callgrind).collect();
     Callgrind::tell(&callgrinds, "zero")?;
     work.await?;
     Callgrind::dump(&callgrinds)
@@ -166,7 +170,7 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
     let (began, first) = (Instant::now(), people::ACCOUNTS - EXPIRING - BATCH);
     people::log_in(&leader.connection, first..first + BATCH, None).await?;
     let end = SystemTime::now() + Duration::from_secs(15) + began.elapsed() * 4;
-    let end_on_nodes = UNIX_EPOCH + slow_time(cluster.clock_origin, end.duration_since(UNIX_EPOCH)?);
+    let end_on_nodes = UNIX_EPOCH + leader.connection.time_on_node(end)?;
     for from in (first + BATCH..people::ACCOUNTS).step_by(BATCH) {
         people::log_in(&leader.connection, from..from + BATCH, Some(end_on_nodes)).await?;
     }
@@ -184,6 +188,6 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
         }
         Ok(())
     };
-    let only = window(&cluster.nodes[ALL_NODES], removed).await?;
-    Profile::of(&[only], EXPIRING)
+    let only = window(cluster, ALL_NODES, removed).await?;
+    Ok(Profile::of(&[only], EXPIRING))
 }

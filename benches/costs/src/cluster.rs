@@ -48,8 +48,6 @@ pub(crate) struct Node {
 pub(crate) struct Cluster {
     /// The leader comes first. Empty until the nodes run under Callgrind.
     pub(crate) nodes: Vec<Node>,
-    /// The Unix time at which these nodes got their slow clock.
-    pub(crate) clock_origin: Duration,
     program: PathBuf,
     layout: Layout,
     // The processes must end before their files are removed.
@@ -63,7 +61,6 @@ impl Cluster {
         let base_port = free_base_port_from(21_600).context("there are no free ports")?;
         let mut cluster = Cluster {
             nodes: Vec::new(),
-            clock_origin: Duration::ZERO,
             program: program.canonicalize().context("cannot find the program")?,
             layout: Layout::new(base_port, &new_request_id().to_string()),
             processes: Processes::default(),
@@ -109,7 +106,6 @@ impl Cluster {
         // The loader only warns of a missing library.
         ensure!(library.exists(), "{} is not built", library.display());
         let origin = Duration::from_millis(UNIX_EPOCH.elapsed()?.as_millis().try_into()?);
-        self.clock_origin = origin;
         for node in self.local_nodes() {
             let directory = self.home.path().join(format!("dumps{}", node.id));
             fs::create_dir(&directory)?;
@@ -134,6 +130,20 @@ impl Cluster {
     pub(crate) fn tell_all(&self, command: &str) -> Result<()> {
         let callgrinds: Vec<&Callgrind> = self.nodes.iter().map(|node| &node.callgrind).collect();
         Callgrind::tell(&callgrinds, command)
+    }
+
+    /// Reads all tables into the page cache, because some kernels evict idle pages within minutes.
+    /// A call that misses the page cache is computed twice.
+    pub(crate) fn warm_page_cache(&self) -> Result<()> {
+        for node in self.local_nodes() {
+            for file in fs::read_dir(node.data_dir().join("db"))? {
+                let path = file?.path();
+                if path.extension().is_some_and(|extension| extension == "sst") {
+                    fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Fails if another node leads now, because calls were then forwarded.
