@@ -127,20 +127,28 @@ impl Profile {
     /// Each count is the lowest of all windows, because periodic work only adds to it. A window is
     /// left out if the node has written fewer rows in it than in its median window: it had not
     /// applied the write yet.
-    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Self {
+    pub(crate) fn of(windows: &[Vec<Dump>], units: usize) -> Result<Self> {
+        let first_node_rows = windows.iter().map(|window| window[0].counts.rows_written());
+        let rows_min = first_node_rows.fold(f64::INFINITY, f64::min);
         let of_node = |node: usize| {
             let mut dumps: Vec<&Dump> = windows.iter().map(|window| &window[node]).collect();
             dumps.sort_by_key(|dump| dump.counts.rows_written() as u64);
             let usual_rows = dumps[(dumps.len() - 1) / 2].counts.rows_written();
+            // A single window is so long that a late write does not matter.
+            ensure!(
+                windows.len() == 1 || usual_rows >= rows_min,
+                "a follower keeps lagging; run this on an idle machine"
+            );
             dumps.retain(|dump| dump.counts.rows_written() >= usual_rows);
             dumps.sort_by_key(|dump| dump.counts.instructions() as u64);
             let least = dumps
                 .iter()
                 .map(|dump| dump.counts)
                 .fold(dumps[0].counts, Counts::min);
-            (least / units, dumps[0].text.clone())
+            Ok((least / units, dumps[0].text.clone()))
         };
-        Profile((0..windows.first().map_or(0, Vec::len)).map(of_node).collect())
+        let nodes = 0..windows.first().map_or(0, Vec::len);
+        nodes.map(of_node).collect::<Result<_>>().map(Profile)
     }
 
     pub(crate) fn per_node(self) -> impl Iterator<Item = Profile> {
@@ -252,7 +260,7 @@ mod tests {
                     fn=write\ncfn=malloc_usable_size\ncalls=9 0\n0 9\ncfn=realloc\ncalls=1 0\n0 70\n\
                     fn=malloc\n0 760\ntotals: 800\n";
         let dump = || Dump::parse(text.into()).unwrap();
-        let profile = Profile::of(&[vec![dump(), dump()]], 4);
+        let profile = Profile::of(&[vec![dump(), dump()]], 4).unwrap();
         assert_eq!(profile.counts(), Counts([400.0, 2.0, 1.0, 0.0, 0.0]));
     }
 
@@ -264,8 +272,9 @@ mod tests {
         };
         let window = |follower| vec![dump((200, 6)), dump(follower)];
         let windows = [(95, 6), (40, 1), (150, 11), (90, 6), (700, 6)].map(window);
-        let follower = Profile::of(&windows, 1).per_node().last().unwrap();
+        let follower = Profile::of(&windows, 1).unwrap().per_node().last().unwrap();
         assert_eq!(follower.counts(), Counts([90.0, 0.0, 0.0, 6.0, 0.0]));
+        assert!(Profile::of(&[(50, 5), (40, 0), (40, 0)].map(window), 1).is_err());
     }
 
     #[test]

@@ -132,7 +132,7 @@ impl Case {
         for _ in 0..windows {
             all.push(window(cluster, nodes.clone(), send(sends)).await?);
         }
-        Ok(Profile::of(&all, units))
+        Profile::of(&all, units)
     }
 
     async fn send(self, cluster: &Cluster, people: Range<usize>) -> Result<()> {
@@ -189,5 +189,5 @@ async fn expiry(cluster: &Cluster) -> Result<Profile> {
         Ok(())
     };
     let only = window(cluster, ALL_NODES, removed).await?;
-    Ok(Profile::of(&[only], EXPIRING))
+    Profile::of(&[only], EXPIRING)
 }
