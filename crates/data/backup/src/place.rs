@@ -356,7 +356,10 @@ impl Place {
     /// Stores the manifest, which completes the backup.
     pub(crate) async fn store_manifest(&self, manifest: &Manifest) -> Result<(), BackupError> {
         let text = serde_json::to_vec_pretty(manifest).expect("a manifest is valid JSON");
-        self.store.write(&manifest.name, MANIFEST_FILE, text.into()).await
+        let (store, name) = (&self.store, &manifest.name);
+        store.write(name, MANIFEST_FILE, text.into()).await?;
+        // The backup stays private, because it may be unencrypted.
+        store.copy_owner(name, false).await
     }
 }
 

@@ -53,6 +53,8 @@ impl Place {
         {
             return Err(taken());
         }
+        // Nodes cannot list the backups while one of the directories is unreadable.
+        self.store.copy_owner(name, false).await?;
         Ok(Reservation {
             place: self,
             name: name.to_owned(),

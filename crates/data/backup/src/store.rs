@@ -134,7 +134,13 @@ impl Store {
     /// Gives this directory and its files the owner and read permissions of the backup folder. A
     /// command may run as another user than the nodes do.
     pub(crate) async fn grant_folder_owner_access(&self, directory: &str) -> Result<(), BackupError> {
-        let shared = self.opened.medium.grant_folder_owner_access(directory).await;
+        self.copy_owner(directory, true).await
+    }
+
+    /// Gives this directory and its files the owner of the backup folder, as far as this user may.
+    /// `with_mode` also adds the folder's read permissions, which may let every user read.
+    pub(crate) async fn copy_owner(&self, directory: &str, with_mode: bool) -> Result<(), BackupError> {
+        let shared = self.opened.medium.copy_owner(directory, with_mode).await;
         shared.map_err(|source| self.request_error(&format!("let the nodes read {directory}"), source))
     }
 

@@ -69,30 +69,28 @@ impl Folder {
         .await
     }
 
-    /// See [`Store::grant_folder_owner_access`](super::Store::grant_folder_owner_access).
-    pub(super) async fn grant_folder_owner_access(&self, directory: &str) -> Result<(), StoreError> {
+    /// See [`Store::copy_owner`](super::Store::copy_owner).
+    pub(super) async fn copy_owner(&self, directory: &str, with_mode: bool) -> Result<(), StoreError> {
         let (folder, directory) = (self.path.clone(), self.path.join(directory));
         run_blocking(move || {
             let model = fs::metadata(folder)?;
+            let mode = if with_mode { model.mode() } else { 0 };
             // Do not follow links: the nodes can write here, and a link must not redirect a command
             // that runs as root. Change files only through open descriptors, because a name may
             // become a link at any time.
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             let directory = File::from(rustix::fs::open(&directory, flags, Mode::empty())?);
+            let has_one_name = |found: &Metadata| found.is_file() && found.nlink() == 1;
             for entry in Dir::read_from(&directory)? {
                 match openat(&directory, entry?.file_name(), flags, Mode::empty()) {
-                    Ok(file) => copy_owner_and_permissions(
-                        &File::from(file),
-                        |found| found.is_file() && found.nlink() == 1,
-                        &model,
-                    )?,
+                    Ok(file) => copy_owner_and_permissions(&File::from(file), has_one_name, &model, mode)?,
                     // A partial file that has been renamed by now, a symbolic link, or another
                     // user's file.
                     Err(Errno::NOENT | Errno::LOOP | Errno::ACCESS) => {}
                     Err(error) => return Err(error.into()),
                 }
             }
-            copy_owner_and_permissions(&directory, Metadata::is_dir, &model)
+            copy_owner_and_permissions(&directory, Metadata::is_dir, &model, mode)
         })
         .await
     }
@@ -126,11 +124,12 @@ impl Folder {
     }
 }
 
-/// Gives a file of the expected kind the owner and read permissions of `model`.
+/// Gives a file of the expected kind the owner of `model`, and adds the read permissions in `mode`.
 fn copy_owner_and_permissions(
     file: &File,
     is_expected: fn(&Metadata) -> bool,
     model: &Metadata,
+    mode: u32,
 ) -> io::Result<()> {
     let found = file.metadata()?;
     if is_expected(&found) && (found.uid(), found.gid()) != (model.uid(), model.gid()) {
@@ -140,7 +139,7 @@ fn copy_owner_and_permissions(
             fchown(file, Some(model.uid()), Some(model.gid()))
                 .or_else(|_| fchown(file, None, Some(model.gid()))),
         );
-        let readable = model.mode() & if found.is_dir() { 0o055 } else { 0o044 };
+        let readable = mode & if found.is_dir() { 0o055 } else { 0o044 };
         drop(file.set_permissions(fs::Permissions::from_mode(found.mode() | readable)));
     }
     Ok(())
@@ -205,9 +204,31 @@ mod tests {
             device: 0,
         };
 
-        folder.grant_folder_owner_access("one").await.unwrap();
-        folder.grant_folder_owner_access("two").await.unwrap_err();
+        folder.copy_owner("one", true).await.unwrap();
+        folder.copy_owner("two", true).await.unwrap_err();
         assert_eq!(["place/one", "place/one/own"].map(owner), [nodes; 2]);
         assert_eq!(["outside", "outside/soft", "outside/hard"].map(owner), [own; 3]);
+    }
+
+    #[tokio::test]
+    async fn a_private_file_becomes_readable_only_with_the_mode() {
+        let root = tempfile::tempdir().unwrap();
+        let file = root.path().join("monday/rows");
+        fs::create_dir(root.path().join("monday")).unwrap();
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        // Only root can change the folder's owner to the nodes' user.
+        let is_foreign = chown(root.path(), Some(4711), None).is_ok();
+        let folder = Folder {
+            path: root.path().to_owned(),
+            device: 0,
+        };
+        for with_mode in [false, true] {
+            fs::write(&file, "").unwrap();
+            fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+            folder.copy_owner("monday", with_mode).await.unwrap();
+            let wanted = if with_mode && is_foreign { 0o644 } else { 0o600 };
+            assert_eq!(fs::metadata(&file).unwrap().mode() & 0o777, wanted);
+            fs::remove_file(&file).unwrap();
+        }
     }
 }

@@ -71,10 +71,10 @@ impl StorageMedium {
         }
     }
 
-    /// See [`Store::grant_folder_owner_access`](super::Store::grant_folder_owner_access).
-    pub(super) async fn grant_folder_owner_access(&self, directory: &str) -> Result<(), StoreError> {
+    /// See [`Store::copy_owner`](super::Store::copy_owner).
+    pub(super) async fn copy_owner(&self, directory: &str, with_mode: bool) -> Result<(), StoreError> {
         match self {
-            StorageMedium::Folder(folder) => folder.grant_folder_owner_access(directory).await,
+            StorageMedium::Folder(folder) => folder.copy_owner(directory, with_mode).await,
             StorageMedium::Bucket(_) => Ok(()),
         }
     }

@@ -55,7 +55,7 @@ impl StorageMedium {
         None
     }
 
-    pub(super) async fn grant_folder_owner_access(&self, _directory: &str) -> Result<(), StoreError> {
+    pub(super) async fn copy_owner(&self, _directory: &str, _with_mode: bool) -> Result<(), StoreError> {
         Ok(())
     }
 

@@ -8,6 +8,7 @@ mod formats;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -253,6 +254,27 @@ async fn an_encrypted_backup_needs_its_key() {
     for wrong in [None, Some(&key("2"))] {
         let refused = restore_bytes(&place, &manifest, wrong).await;
         assert!(matches!(refused, Err(BackupError::Key(_))));
+    }
+    group.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_root_makes_belongs_to_the_owner_of_the_folder() {
+    let group = small_group().await;
+    let directory = tempfile::tempdir().unwrap();
+    let owner = |path: &Path| fs::metadata(path).unwrap().uid();
+    // Only root can change the folder's owner to the nodes' user.
+    let own = owner(directory.path());
+    let nodes = chown(directory.path(), Some(4711), None).map_or(own, |()| 4711);
+    let place = Place::open(directory.path().to_str().unwrap()).unwrap();
+    let backup = directory.path().join("manual");
+
+    let reserved = back_up(&group, &place, "manual", None, 9).await;
+    assert_eq!(owner(&backup), nodes, "the directory of an interrupted backup");
+    write_backup(&group, &reserved, None, usize::MAX).await;
+    assert_eq!(owner(&backup.join("manifest.json")), nodes);
+    for file in fs::read_dir(&backup).unwrap() {
+        assert_eq!(owner(&file.unwrap().path()), nodes);
     }
     group.shutdown().await;
 }
