@@ -8,7 +8,8 @@ pub enum StartError {
     /// The data directory belongs to another cluster.
     #[error(
         "this data directory belongs to cluster {found}, but this node is configured for cluster {configured}; \
-         point it at its own directory, or at an empty one under a node id that was never used"
+         point it at its own directory, or at an empty one under a node id that was never used; if you have \
+         restored into this directory, use the configuration of that restore"
     )]
     OtherCluster {
         /// The cluster ID stored in the directory.

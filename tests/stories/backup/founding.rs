@@ -100,6 +100,8 @@ async fn a_second_founding_never_continues_the_archive() {
     fs::rename(&place, &away).unwrap();
     cluster.spawn(1);
     expect_alarm(&cluster, "the backup location cannot be asked").await;
+    let hint = cli::run(&cluster, &["cluster", "status"]).await.stderr;
+    assert!(hint.contains("no node that responds has data"), "{hint}");
     let init = ["cluster", "init", "--without-asking-backups", "--output", "json"];
     assert_eq!(cli::run(&cluster, &init).await.json()["created"], true);
     assert_eq!(cli::run(&cluster, &init).await.json()["created"], false);

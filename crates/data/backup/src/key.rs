@@ -45,7 +45,7 @@ impl Key {
         let key = blake3::Hash::from_hex(text.trim());
         key.map(|key| Key(*key.as_bytes())).map_err(|_| {
             BackupError::Key(
-                "a key file must contain 64 hexadecimal digits; create one with `openssl rand -hex 32`"
+                "this is not a backup key, which is 64 hexadecimal digits, as from `openssl rand -hex 32`"
                     .into(),
             )
         })

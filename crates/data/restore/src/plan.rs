@@ -37,9 +37,9 @@ impl Preflight<'_> {
         writeln!(
             out,
             "# What happened after the restored point in time in cluster {} and its successors.\n\
-             # To take a mistake back, change the first word of its lines to `{PLAN_VERB_SPARE}`, and restore with --with-plan FILE.\n\
-             # Of the lines about one thing, the last that is not spared counts.\n\
-             # `{PLAN_VERB_ALWAYS_REAPPLY}` cannot be spared. `{PLAN_VERB_ONLY_WITH_REPLACE}` is re-applied only with --replace. Deleting a line spares nothing.",
+             # To exclude a mistaken change, replace the first word of its lines with `{PLAN_VERB_SPARE}`, and restore with --with-plan FILE.\n\
+             # Among several lines about the same subject, the last one that is not excluded applies.\n\
+             # A line that begins with `{PLAN_VERB_ALWAYS_REAPPLY}` cannot be excluded. One with `{PLAN_VERB_ONLY_WITH_REPLACE}` is re-applied only with --replace. Deleting a line excludes nothing.",
             self.origin.cluster_id()
         )
         .map_err(local_error)?;

@@ -13,7 +13,7 @@ use super::TerminalRestoreHost;
 use crate::commands::reach::{SESSION_STAMP_NOTE, SessionOwner};
 
 const REVERTED_ACCESS_RULES_WARNING: &str = "certificates that were revoked after the restored time work again; revoke them anew, and \
-                      redo later changes of roles and stops of callers";
+                      redo later changes of roles and uses of `holdfast access stop`";
 
 /// A restore report, rendered as JSON fields and as text.
 pub(crate) struct RenderedReport {
@@ -194,7 +194,7 @@ fn render_left_out_changes(changes: &Changes, file: &str) -> (Value, String) {
     let known_until = time_text(changes.known_until);
     let end = changes.end();
     let mut text = String::new();
-    for (what, count) in [("repeated", repeated_count), ("spared", spared_count)] {
+    for (what, count) in [("re-applied", repeated_count), ("spared", spared_count)] {
         if count > 0 {
             text += &format!("{what}: {}, see {file}\n", named(count));
         }

@@ -41,18 +41,19 @@ pub(super) async fn run(_: &Status, global: &Global) -> Result<(), Failure> {
     let answered = found
         .iter()
         .filter_map(|found| found.status.as_ref().ok()?.node.as_ref());
-    let mut alarms = answered.flat_map(|node| &node.alarms);
-    if alarms.any(|alarm| alarm.kind() == v1::AlarmKind::TwoClusters) {
+    let has_alarm = |node: &v1::NodeStatus, kind| node.alarms.iter().any(|alarm| alarm.kind() == kind);
+    if (answered.clone()).any(|node| has_alarm(node, v1::AlarmKind::TwoClusters)) {
         return Err(Failure::new(Exit::Conflict, "two clusters have the same id")
             .hint("delete nothing; the alarm TWO_CLUSTERS says when each was bootstrapped"));
     }
     if !has_leader(&found) {
-        return Err(
-            Failure::new(Exit::Unavailable, "the cluster has no known leader").hint(
-                "an election takes a second or two; if this persists, too few voters are running and \
-                   connected",
-            ),
-        );
+        let hint = if (answered.clone()).all(|node| has_alarm(node, v1::AlarmKind::NotFounded)) {
+            "no node that responds has data; for a new cluster, start all nodes and run `holdfast cluster init`; \
+             if the cluster existed before, check the volumes instead"
+        } else {
+            "an election takes a second or two; if this persists, too few voters are running and connected"
+        };
+        return Err(Failure::new(Exit::Unavailable, "the cluster has no known leader").hint(hint));
     }
     Ok(())
 }

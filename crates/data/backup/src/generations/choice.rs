@@ -247,10 +247,10 @@ fn no_usable_backup_error(new: &Provenance, why: &str) -> BackupError {
         format!("cluster {id} is generation {} since {since}, but none of its backups can be used: {why}", new.generation),
         format!(
             "its archived log can be restored only from its first full backup on; if it still runs, let that backup \
-             complete; if one of its nodes is left, `holdfast recover` keeps its writes; as a last resort, you can \
-             give up all its writes since {since}, except archived erasures and bans: `holdfast backup restore {place} \
-             --config FILE --replace --fence {id} --cluster {} --to-index {}{spared}`, with any --spare of its own \
-             restore",
+             complete; if one of its nodes is left, `holdfast recover` keeps its writes; as a last resort, and never for a \
+             test, you can replace it and give up all its writes since {since}, except archived erasures and bans: \
+             `holdfast backup restore {place} --config FILE --replace --fence {id} --cluster {} --to-index {}{spared}`, \
+             with any --spare of its own restore",
             new.from, new.log_index
         ),
     )

@@ -184,7 +184,7 @@ impl Fence {
                 let (id, place, time) = (&old.cluster_id, old.place.shown(), time_text(life.written));
                 return Err(RefusalKind::State.because(
                     format!("cluster {id} may still run: it wrote to {place} at {time}. Replacing it ends its writes"),
-                    format!("for a drill or a test, use --copy; to replace it, stop it, and add --fence {id}"),
+                    format!("for a drill or a test, use --copy; to replace it, shut it down and retry; if it has crashed, add --fence {id}"),
                 ));
             }
         }

@@ -165,7 +165,7 @@ fn pending_erasure_note(status: Option<&v1::GetStatusResponse>) -> String {
         return String::new();
     };
     format!(
-        "\nthe oldest erasure that is still in the members' files is of {} (`holdfast cluster forget`)",
+        "\nerasure compaction is pending since {}; it runs automatically, or now with `holdfast cluster forget`",
         time_text(time)
     )
 }
