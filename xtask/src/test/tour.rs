@@ -51,6 +51,7 @@ static SPECIAL: &[(&str, Special)] = &[
     ("helm ", NotRun("needs Kubernetes; see tests/stories/kubernetes.rs")),
     ("kubectl ", NotRun("needs Kubernetes; see tests/stories/kubernetes.rs")),
     ("chown ", NotRun("needs root")),
+    ("install ", NotRun("needs root")),
     ("systemctl ", NotRun("needs systemd")),
     ("holdfast serve ", NotRun("needs an installed package; see tests/stories/command_line.rs")),
     ("export HOLDFAST_", NotRun("the hosts are examples")),
