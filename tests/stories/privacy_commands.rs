@@ -253,7 +253,7 @@ async fn consumers_acknowledge_her_purge(cluster: &Cluster) {
 }
 
 async fn all_members_forget(cluster: &mut Cluster) {
-    says(cluster, "cluster status", 0, "the oldest erasure").await;
+    says(cluster, "cluster status", 0, "erasure compaction is pending").await;
     let absent = cluster.follower().await;
     cluster.kill(absent);
     says(
@@ -274,7 +274,7 @@ async fn all_members_forget(cluster: &mut Cluster) {
         !run(cluster, "cluster status")
             .await
             .stdout
-            .contains("the oldest erasure")
+            .contains("erasure compaction is pending")
     );
     assert_eq!(json(cluster, "receipt get ada").await["clean"], true);
 }

@@ -141,7 +141,8 @@ impl Site {
             .unwrap()
             .0;
         assert!(block.lines().count() <= 5, "{block}");
-        let (script, _) = block.split_once("holdfast serve --config new.toml").unwrap();
+        // The test starts the node itself.
+        let script = block.trim_end_matches("holdfast serve --config new.toml\n");
         let mut new = self.lay_out(folder);
         let output = self
             .shell(&new, &format!("{variables}\n{} {options}", script.trim_end()))
