@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.holdfast</groupId>
     <artifactId>holdfast-parent</artifactId>
-    <version>0.7.0</version>
+    <version>0.8.0</version>
     <relativePath>../../clients/java</relativePath>
   </parent>
   <artifactId>holdfast-kafka-connect</artifactId>

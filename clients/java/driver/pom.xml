@@ -4,7 +4,7 @@
   <parent>
     <groupId>dev.holdfast</groupId>
     <artifactId>holdfast-parent</artifactId>
-    <version>0.7.0</version>
+    <version>0.8.0</version>
   </parent>
   <artifactId>driver</artifactId>
   <description>Runs the commands of the test suite that all clients share</description>

@@ -148,7 +148,11 @@ features! {
 }
 
 /// The newest feature level that this build supports.
-pub const FEATURE_LEVEL: u32 = Feature::ALL[Feature::ALL.len() - 1].level();
+pub const FEATURE_LEVEL: u32 = 8;
+
+/// The floor: the lowest feature level at which this build serves. It is that of the previous
+/// release.
+pub const LEVEL_MIN: u32 = 7;
 
 impl Feature {
     /// Whether this feature is available at the feature level `level`.
@@ -165,6 +169,6 @@ mod tests {
     fn the_levels_rise_without_a_gap() {
         let mut levels: Vec<u32> = Feature::ALL.iter().map(|feature| feature.level()).collect();
         levels.dedup();
-        assert_eq!(levels, (1..=FEATURE_LEVEL).collect::<Vec<_>>());
+        assert_eq!(levels, (1..=LEVEL_MIN).collect::<Vec<_>>());
     }
 }

@@ -66,7 +66,7 @@ pub use credential::{
     Secret, Totp, TotpAlgorithm,
 };
 pub use family::Family;
-pub use feature::{FEATURE_LEVEL, Feature};
+pub use feature::{FEATURE_LEVEL, Feature, LEVEL_MIN};
 pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, IdentifierNamespace, Verification};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
 pub use item::{
