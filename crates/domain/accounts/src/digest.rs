@@ -31,8 +31,8 @@ pub fn digest(realm: &Realm, request: &Request) -> [u8; 32] {
     hash.put_text("holdfast request digest 1");
     hash.put_number(u64::from(request.realm.0));
     hash.put_text(request.account.as_str());
-    // An optional `kept_session` of `AddCredential` is left out of the digest. A retry may go
-    // through a node of release 0.6.0, which drops `kept_session` and `end_sessions`.
+    // An optional `kept_session` of `AddCredential` is left out of the digest. Request records
+    // are stored with such digests, and a retry must still match its record.
     let adds = matches!(request.operation, Operation::AddCredential { .. });
     let kept = request.operation.kept_session();
     if let Some(KeptSession { place, is_required }) = kept.filter(|kept| kept.is_required || !adds) {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, Feature, IdentifierKind,
-    Item, LoginActivity, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
+    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, IdentifierKind, Item,
+    LoginActivity, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
 };
 
 use crate::check::Check;
@@ -254,10 +254,7 @@ impl<'a, V: View> PlanDraft<'a, V> {
 
     /// The credentials of this account before the plan, with their last use times filled in.
     pub(crate) fn credentials_of(&mut self, id: &AccountId) -> OpResult<Vec<Credential>, V> {
-        let activity = match self.has_feature(Feature::WholeLogins) {
-            true => self.read_or_default::<kind::Activity>(id)?,
-            false => LoginActivity::default(),
-        };
+        let activity = self.read_or_default::<kind::Activity>(id)?;
         self.credentials_with_last_use(id, &activity)
     }
 
@@ -330,28 +327,15 @@ impl<'a, V: View> PlanDraft<'a, V> {
         self.writes.iter().filter_map(name).collect()
     }
 
-    /// Whether the cluster's feature level allows this feature.
-    pub(crate) fn has_feature(&self, feature: Feature) -> bool {
-        feature.is_available_at(self.view.feature_level())
-    }
-
-    /// Whether the cluster has ever discarded secrets after losing a root key. Earlier backups may
-    /// then contain secrets that the current state has no record of.
-    pub(crate) fn has_discarded_secrets(&self) -> OpResult<bool, V> {
-        self.view.has_discarded_secrets().map_err(OperationError::View)
-    }
-
     /// Records that the caller needs this right for the plan.
     pub(crate) fn add_required_right(&mut self, right: RequiredRight) {
         self.rights.insert(right);
     }
 
-    /// Records a change in storage usage, if the feature level tracks usage.
+    /// Records a change in storage usage.
     pub(crate) fn add_usage(&mut self, payer: UsageOwner, by: Usage) {
-        if self.has_feature(Feature::Usage) {
-            let sum = self.growth.entry(payer).or_default();
-            *sum = *sum + by;
-        }
+        let sum = self.growth.entry(payer).or_default();
+        *sum = *sum + by;
     }
 
     /// Adds an entry to the erasure ledger.

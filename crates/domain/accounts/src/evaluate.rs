@@ -1,7 +1,7 @@
 //! Turns a request into a plan. This is the part that all operations share.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
+use holdfast_types::{Account, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
 use crate::draft::{AccountEffect, OpResult, OperationError, OtherAccountChange, PlanDraft};
@@ -271,15 +271,13 @@ fn write_account<V: View>(
         beside.push(event::SESSIONS_FIELD);
     }
     let key = RowKey::Account(after.id.clone());
-    let mut actor = draft.request.actor.clone();
-    actor.import = actor.import.filter(|_| draft.has_feature(Feature::Undo));
     let event = ChangeEvent {
         kind,
         account: after.id.clone(),
         revision: after.revision,
         fields: event::changed_fields(&beside, before, after),
         identifier_kinds,
-        actor,
+        actor: draft.request.actor.clone(),
         caller: Some(draft.request.caller.clone()),
         request_id: draft.request.request_id,
         previous: draft.row_stamp_when_read(&key),

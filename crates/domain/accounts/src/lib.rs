@@ -53,7 +53,6 @@ mod evaluate;
 mod event;
 mod identifiers;
 mod items;
-mod latch;
 mod lifecycle;
 pub mod limits;
 mod lookup;
@@ -86,7 +85,6 @@ pub use items::{
     legal_hold_copy, look_up_item, needs_cleanup, placeholder_account_for_key, read_taken_items,
     unique_key_claim,
 };
-pub use latch::latch_keys;
 pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
 pub use lookup::{
     LoginName, LookupResult, clear_obsolete_undo_time, find_account, find_final_survivor, look_up,

@@ -5,9 +5,7 @@
 //! import may backdate. When Holdfast changes a row on its own, it records the row's previous time.
 //! So callers' writes have no extra cost.
 
-use holdfast_types::{
-    Account, AccountState, AutomaticChangeMarker, Feature, LoginActivity, Millis, Retention, Stamp,
-};
+use holdfast_types::{Account, AccountState, AutomaticChangeMarker, LoginActivity, Millis, Retention, Stamp};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
@@ -115,7 +113,7 @@ pub(crate) fn mark_automatic_change<V: View>(
             .filter(|one| one.code != LOCKED_OUT)
             .count()
     };
-    if is_upkeep && bans(before) == bans(after) && draft.has_feature(Feature::IdleTime) {
+    if is_upkeep && bans(before) == bans(after) {
         let mut activity = draft.read_with_pending_writes::<kind::Activity>(&before.id)?;
         let stamp = draft.row_stamp_when_read(&RowKey::Account(before.id.clone()));
         activity.idle = stamp.map(|stamp| AutomaticChangeMarker {

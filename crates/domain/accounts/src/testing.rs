@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 
-use holdfast_types::{Account, AccountId, ExpectedRowState, Feature, Millis, Stamp};
+use holdfast_types::{Account, AccountId, ExpectedRowState, Millis, Stamp};
 
 use crate::{Claim, DueKey, Plan, Remains, RequestKey, RequestRecord, Row, RowKey, Versioned, View};
 
@@ -19,8 +19,6 @@ pub fn fake_password_hash(mark: &str) -> String {
 pub struct MemoryView {
     rows: BTreeMap<StorageKey, Versioned<Row>>,
     clock: Stamp,
-    /// The feature level. `None`: the newest.
-    pub feature_level: Option<u32>,
 }
 
 /// The storage key of a row. A claim is keyed by its `claim_bytes`, where real storage uses their
@@ -153,9 +151,5 @@ impl View for MemoryView {
 
     fn row(&self, key: &RowKey) -> Result<Option<Versioned<Row>>, Infallible> {
         Ok(self.rows.get(&StorageKey::of(key)).cloned())
-    }
-
-    fn feature_level(&self) -> u32 {
-        self.feature_level.unwrap_or(Feature::Items.level())
     }
 }

@@ -1,7 +1,7 @@
 //! How evaluation reads rows. A view implements [`View::row`] for every kind of row. The other
 //! methods are typed wrappers.
 
-use holdfast_types::{Account, AccountId, CanonicalIdentifier, Feature, Stamp};
+use holdfast_types::{Account, AccountId, CanonicalIdentifier, FEATURE_LEVEL, Stamp};
 
 use crate::{Claim, Kind, Row, RowKey, kind};
 
@@ -58,14 +58,9 @@ pub trait View {
         self.get::<kind::Claim>(identifier)
     }
 
-    /// The cluster's feature level. A plan writes no rows that need a higher level.
+    /// The cluster's feature level. A plan writes no rows that need a higher level. The default,
+    /// the newest level, is for views that belong to no cluster.
     fn feature_level(&self) -> u32 {
-        Feature::Items.level()
-    }
-
-    /// Whether the cluster has ever discarded its secrets after losing a root key. Once true, it
-    /// stays true.
-    fn has_discarded_secrets(&self) -> Result<bool, Self::Error> {
-        Ok(false)
+        FEATURE_LEVEL
     }
 }

@@ -510,8 +510,6 @@ impl History {
                     .any(|(known, record)| *known == key && record.outcome == plan.outcome)
             );
         }
-        let latched: BTreeSet<RowKey> = latch_keys(request, &self.realm.config).into_iter().collect();
-        assert!(latched.contains(&RowKey::Account(request.account.clone())));
         let before = self.current_view();
         for old in before.accounts() {
             let new = after

@@ -4,9 +4,15 @@ use std::fmt;
 
 use bytes::Bytes;
 pub use holdfast_types::ExpectedRowState;
-use holdfast_types::{Bucket, Content, Era, Family, Feature, Millis, RowKind, ShardEpoch, Stamp};
+use holdfast_types::{Bucket, Content, Era, Family, Millis, RowKind, ShardEpoch, Stamp};
 
 use crate::{SequencedWrites, envelope};
+
+// The feature levels that introduced each kind of command. Log entries store them, so they never
+// change, even once they are below the floor.
+pub(crate) const FIRST_LEVEL: u32 = 1;
+const SEQUENCED_LEVEL: u32 = 2;
+const SET_CLOCK_LEVEL: u32 = 5;
 
 /// One proposed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -78,16 +84,17 @@ pub enum Body {
 }
 
 impl Body {
-    /// The feature level that all replicas must support before this command is proposed.
+    /// The feature level that a replica must support to apply this command. Its log entry stores
+    /// this level.
     pub fn level(&self) -> u32 {
         match self {
             Body::Mutate(_)
             | Body::Tick
             | Body::ExpireRequests { .. }
             | Body::TrimChanges { .. }
-            | Body::RaiseFeatureLevel { .. } => Feature::Accounts.level(),
-            Body::Sequenced(_) => Feature::Sequencer.level(),
-            Body::SetClock { .. } => Feature::ClockCorrection.level(),
+            | Body::RaiseFeatureLevel { .. } => FIRST_LEVEL,
+            Body::Sequenced(_) => SEQUENCED_LEVEL,
+            Body::SetClock { .. } => SET_CLOCK_LEVEL,
         }
     }
 }
@@ -141,7 +148,7 @@ pub enum Write {
         body: Bytes,
     },
     /// Overwrite the row's body but keep its stamp, because change events are looked up by that
-    /// stamp. A guard must ensure that the row exists. Needs feature level 3.
+    /// stamp. A guard must ensure that the row exists.
     Replace {
         /// The row's table.
         family: Family,

@@ -3,6 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_types::{Feature, Millis, ShardEpoch, ShardId, Stamp};
 
+use crate::command::FIRST_LEVEL;
 use crate::{Body, Command};
 
 /// A shard's own state. The caller of `apply` keeps it in memory, and saves it in the same batch as
@@ -51,7 +52,7 @@ impl State {
             shard,
             stamp: Stamp::default(),
             epoch: ShardEpoch(1),
-            feature_level: 1,
+            feature_level: FIRST_LEVEL,
             request_floor: Millis(0),
             change_floor: 0,
             digest: [0; 16],

@@ -14,10 +14,9 @@ pub enum AuditKind {
     CredentialRead = 3,
     /// A call was refused because its caller lacked a role or a valid certificate.
     Refusal = 4,
-    /// Accounts were listed, searched or read. Stored only at feature level 3 and above.
+    /// Accounts were listed, searched or read.
     Read = 5,
-    /// The cluster has purged an account after its grace period. Stored only at feature level 3 and
-    /// above.
+    /// The cluster has purged an account after its grace period.
     Purge = 6,
 }
 

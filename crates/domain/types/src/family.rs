@@ -74,8 +74,7 @@ impl Family {
             Family::Due => "due",
             Family::Change => "change",
             // Release 0.1.0 reserved these two families for transactions across shards. They keep
-            // their names, because that release refuses to open a data directory with an unknown
-            // column family.
+            // their names, because existing data directories have them.
             Family::Search => "txn",
             Family::Audit => "intent",
             Family::Meta => "meta",

@@ -290,8 +290,4 @@ impl accounts::View for RowView {
     fn feature_level(&self) -> u32 {
         self.feature_level
     }
-
-    fn has_discarded_secrets(&self) -> Result<bool, EngineError> {
-        Ok(super::keys::read(&*self.view)?.value.has_given_up)
-    }
 }

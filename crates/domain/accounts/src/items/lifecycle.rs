@@ -3,7 +3,7 @@
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountId, AccountState, Feature, HELD_ITEMS_COLLECTION, ItemPlace, ItemTransfer, OnMerge,
+    Account, AccountId, AccountState, HELD_ITEMS_COLLECTION, ItemPlace, ItemTransfer, OnMerge,
 };
 
 use super::merge_policy_of;
@@ -16,9 +16,6 @@ pub(crate) fn update_items_on_account_change<V: View>(
     before: &Account,
     after: &Account,
 ) -> OpResult<(), V> {
-    if !draft.has_feature(Feature::Items) {
-        return Ok(());
-    }
     if after.state() == AccountState::Deleted && before.state() != AccountState::Deleted {
         if planted!("item-outlives-its-purge") {
             return Ok(());
@@ -126,9 +123,6 @@ pub(crate) fn delete_items_of_merged_account<V: View>(
 }
 
 fn has_ever_had_items<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) -> OpResult<bool, V> {
-    if !draft.has_feature(Feature::Items) {
-        return Ok(false);
-    }
     load_inventory_and_require_no_item_move(draft, id)?;
     Ok(draft.inventory(id).revision > 1)
 }

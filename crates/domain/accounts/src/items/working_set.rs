@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_markers::planted;
 use holdfast_markers::sizes::ACCOUNT_LAST_USE_RESOLUTION_MS;
 use holdfast_types::{
-    Account, AccountId, Actor, Collection, CollectionCounts, Era, Feature, Inventory, Item, ItemPlace,
-    Millis, Rejection, SessionStamp, Usage, UsageOwner,
+    Account, AccountId, Actor, Collection, CollectionCounts, Era, Inventory, Item, ItemPlace, Millis,
+    Rejection, SessionStamp, Usage, UsageOwner,
 };
 
 use super::{item_bytes, legal_hold_copy, logins};
@@ -232,10 +232,7 @@ impl<V: View> PlanDraft<'_, V> {
         let owner = self.working_set.accounts[account].account.as_ref();
         let owner = owner.filter(|_| new.is_some() && realm.config.is_session_collection(&place.collection));
         let stamp = owner.map(|owner| SessionStamp::of(realm, owner));
-        if let Some(new) = new
-            .as_mut()
-            .filter(|_| stamp.is_none() || !self.has_feature(Feature::WholeSessions))
-        {
+        if let Some(new) = new.as_mut().filter(|_| stamp.is_none()) {
             new.session = None;
         }
         self.update_session_deadline(key, old, new.as_mut());
@@ -290,7 +287,6 @@ impl<V: View> PlanDraft<'_, V> {
     /// Updates a session's times without changing its etag. Usually the plan writes no other row.
     pub(crate) fn write_extended_session(&mut self, key: &ItemKey, old: &Item, mut new: Item) {
         let ItemKey { account, place } = key;
-        new.session = new.session.filter(|_| self.has_feature(Feature::WholeSessions));
         self.update_session_deadline(key, Some(old), Some(&mut new));
         let rules = &self.ctx.realm.config.collections[&place.collection];
         let inventory = self.inventory(account);
@@ -455,7 +451,7 @@ impl<V: View> PlanDraft<'_, V> {
         inventory.last_event = self
             .row_stamp_when_read(&key)
             .and_then(|stamp| inventory.newest_event_stamp(stamp));
-        let is_upkeep = self.has_feature(Feature::IdleTime) && self.request.operation.is_maintenance();
+        let is_upkeep = self.request.operation.is_maintenance();
         let stamp = self.row_stamp_when_read(&key).unwrap_or_default();
         inventory.idle_since = is_upkeep.then(|| inventory.last_use(stamp));
         inventory.has_event = !changes.is_empty();

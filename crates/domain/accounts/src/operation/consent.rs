@@ -8,8 +8,8 @@
 use std::collections::BTreeSet;
 
 use holdfast_types::{
-    AccountId, AccountState, Consents, Decision, Erasure, Feature, Origin, PurposeKey, PurposeKeyId, Refusal,
-    Secret, wildcard_purpose_key_id,
+    AccountId, AccountState, Consents, Decision, Erasure, Origin, PurposeKey, PurposeKeyId, Refusal, Secret,
+    wildcard_purpose_key_id,
 };
 
 use crate::draft::{AccountEffect, OpResult, PlanDraft};
@@ -58,12 +58,10 @@ pub(super) fn record_consent_decision<V: View>(
             destroy_purpose_keys(draft, id, &mut consents, |key| key.purpose == new.purpose);
             // Record the withdrawal for all keys of the purpose. A backup may still contain a key
             // that the current state has lost, through a restore or because secrets were discarded.
-            if draft.has_feature(Feature::RequestsInLedger) || draft.has_discarded_secrets()? {
-                draft.log_erasure(Erasure::Withdrawn {
-                    accounts: vec![id.clone()],
-                    key: wildcard_purpose_key_id(draft.ctx.realm, &new.purpose),
-                });
-            }
+            draft.log_erasure(Erasure::Withdrawn {
+                accounts: vec![id.clone()],
+                key: wildcard_purpose_key_id(draft.ctx.realm, &new.purpose),
+            });
         }
     }
     let decision = Decision {

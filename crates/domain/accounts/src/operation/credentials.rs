@@ -2,7 +2,7 @@
 //! account's row gets a new revision, so that the change appears in the account's history.
 
 use holdfast_types::{
-    Account, AccountId, Credential, CredentialId, CredentialValue, Feature, FieldViolation, Millis, Refusal,
+    Account, AccountId, Credential, CredentialId, CredentialValue, FieldViolation, Millis, Refusal,
     Rejection, Secret,
 };
 
@@ -73,7 +73,7 @@ pub(crate) fn replace_credential<V: View>(
         .position(|credential| credential.id == *id)
         .ok_or(Refusal::CredentialNotFound)?;
     let old = &credentials[at];
-    super::check_etag(draft, old.revision, etag.as_deref())?;
+    super::check_etag::<V>(old.revision, etag.as_deref())?;
     if let Some(value) = value {
         check_credential_replacement::<V>(&old.value, value)?;
         let mut others = credentials.iter().filter(|other| other.id != *id);
@@ -84,7 +84,7 @@ pub(crate) fn replace_credential<V: View>(
     let value = value.as_ref().unwrap_or(&old.value).clone();
     let is_same = *same_password || has_same_secrets(&old.value, &value);
     let is_password = matches!(value, CredentialValue::PasswordHash(_));
-    if is_password && is_same && draft.has_feature(Feature::Sessions) {
+    if is_password && is_same {
         rehash_password(&mut credentials[at], value, draft.ctx.now);
     } else {
         replace_credential_value(&mut credentials[at], value, draft.ctx.now, false);

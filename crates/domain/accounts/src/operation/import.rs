@@ -35,7 +35,7 @@ pub(crate) fn import<'a, V: View>(
         }
         ImportMode::Upsert | ImportMode::Patch => super::require_changeable(&found)?,
     }
-    super::check_etag(draft, found.revision, edit.etag.as_deref())?;
+    super::check_etag::<V>(found.revision, edit.etag.as_deref())?;
     if mode == ImportMode::Patch {
         return patch_existing_account(draft, new, &edit.remove_attributes, identifiers, found);
     }

@@ -33,7 +33,7 @@ mod update;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::reached;
-use holdfast_types::{Account, AccountState, Attribute, Feature, Millis, Refusal, Rejection, Restriction};
+use holdfast_types::{Account, AccountState, Attribute, Millis, Refusal, Rejection, Restriction};
 
 use crate::draft::{OpResult, OperationError, PlanDraft};
 use crate::{NewAttribute, RestrictionTerms, View};
@@ -62,7 +62,7 @@ pub(crate) use update::update;
 fn read_account_to_change<V: View>(draft: &mut PlanDraft<'_, V>, etag: Option<&str>) -> OpResult<Account, V> {
     let account = read_existing_account(draft)?;
     require_changeable(&account)?;
-    check_etag(draft, account.revision, etag)?;
+    check_etag::<V>(account.revision, etag)?;
     Ok(account)
 }
 
@@ -100,13 +100,13 @@ fn require_changeable(account: &Account) -> Result<(), Refusal> {
 }
 
 /// Checks the etag of an account or a credential that has this revision.
-fn check_etag<V: View>(draft: &PlanDraft<'_, V>, revision: u64, etag: Option<&str>) -> OpResult<(), V> {
+fn check_etag<V: View>(revision: u64, etag: Option<&str>) -> OpResult<(), V> {
     let Some(etag) = etag.filter(|etag| *etag != revision.to_string()) else {
         return Ok(());
     };
     // A stale etag can never match again, so its failure need not be recorded. An etag that is
     // newer than the revision may match later, so its failure is recorded as a refusal.
-    if etag.parse().is_ok_and(|expected: u64| expected > revision) && draft.has_feature(Feature::EtagsAhead) {
+    if etag.parse().is_ok_and(|expected: u64| expected > revision) {
         return Err(OperationError::Refused(Refusal::EtagAhead { current: revision }));
     }
     reached!("account.etag-stale");

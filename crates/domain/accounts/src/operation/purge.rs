@@ -50,7 +50,7 @@ pub(super) fn purge_now<V: View>(
     draft.check.require_reason(&draft.request.actor.reason);
     draft.check.finish()?;
     let before = super::read_existing_account(draft)?;
-    super::check_etag(draft, before.revision, etag)?;
+    super::check_etag::<V>(before.revision, etag)?;
     if !before.legal_holds.is_empty() {
         reached!("account.purge-blocked-by-a-hold");
         return Err(OperationError::Refused(Refusal::LegalHold));

@@ -7,8 +7,8 @@
 
 use holdfast_markers::planted;
 use holdfast_types::{
-    Account, AccountState, Credential, CredentialValue, Feature, FieldViolation, LoginActivity, LoginAttempt,
-    Millis, Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
+    Account, AccountState, Credential, CredentialValue, FieldViolation, LoginActivity, LoginAttempt, Millis,
+    Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
 };
 
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
@@ -131,7 +131,7 @@ fn consume_login_credentials<V: View>(
     for used in login.password.iter().chain(&login.used) {
         let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
         let credential = credential.ok_or(Refusal::CredentialNotFound)?;
-        super::check_etag(draft, credential.revision, used.etag.as_deref())?;
+        super::check_etag::<V>(credential.revision, used.etag.as_deref())?;
         let value = credential.value.clone();
         consume_credential(draft, credential, used.what, time)?;
         let is_recent = |last: Millis| time < last.plus(LOGIN_ACTIVITY_WRITE_INTERVAL_MS);
@@ -139,7 +139,7 @@ fn consume_login_credentials<V: View>(
             continue;
         }
         credential.last_use_time = credential.last_use_time.max(Some(time));
-        if used.what == ConsumedLoginProof::Password && draft.has_feature(Feature::WholeLogins) {
+        if used.what == ConsumedLoginProof::Password {
             activity.password_use = Some(PasswordUse {
                 credential: credential.id,
                 revision: credential.revision,

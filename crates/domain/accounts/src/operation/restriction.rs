@@ -67,7 +67,7 @@ fn read_account_to_restrict<V: View>(
         return super::read_account_to_change(draft, None);
     }
     let account = super::read_existing_account(draft)?;
-    super::check_etag(draft, account.revision, etag)?;
+    super::check_etag::<V>(account.revision, etag)?;
     Ok(account)
 }
 

@@ -257,7 +257,7 @@ impl<'t> AccountPart<'t> {
         }
         let current = standing.revision;
         draft.require_no_item_move(&self.id)?;
-        match super::check_etag(draft, current, transaction.etag.as_deref()) {
+        match super::check_etag::<V>(current, transaction.etag.as_deref()) {
             // Report a stale etag as a `Refusal`, because a `Rejection` cannot say which part of
             // the transaction failed. Callers see the same error either way.
             Err(_) if self.part.is_some() => return Err(Refusal::EtagAhead { current }.into()),

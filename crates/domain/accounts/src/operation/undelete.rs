@@ -13,7 +13,7 @@ pub(crate) fn undelete<V: View>(
     draft.check.finish()?;
     let before = super::read_existing_account(draft)?;
     require_reversible_deletion(&before, draft.ctx.safe_time())?;
-    super::check_etag(draft, before.revision, etag)?;
+    super::check_etag::<V>(before.revision, etag)?;
     let mut after = before.clone();
     after.deletion = None;
     Ok(AccountEffect::new(ChangeKind::Undeleted, Some(before), after))

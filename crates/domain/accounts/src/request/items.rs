@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use holdfast_types::{AccountId, Feature, ItemPlace, ItemValue, Millis, SessionId, SessionStamp, Stamp};
+use holdfast_types::{AccountId, ItemPlace, ItemValue, Millis, SessionId, SessionStamp, Stamp};
 
 use super::{ChangeIdentifiers, NewAccount, Update};
 use crate::ExpiryKey;
@@ -236,7 +236,7 @@ pub enum SessionAction {
 }
 
 // The `match` expressions in these methods have no wildcard, so that a new action must state its
-// rights and its feature.
+// rights.
 impl ItemAction {
     /// Whether the caller must have the right to read the collection.
     pub fn needs_read_right(&self) -> bool {
@@ -260,27 +260,6 @@ impl ItemAction {
             | Self::Add { .. }
             | Self::Clear
             | Self::Session(SessionAction::Rotate { .. } | SessionAction::End { .. }) => true,
-        }
-    }
-
-    /// The feature that all members must support before a step at `path` with this action is
-    /// proposed. `by_key` is [`Transaction::by_key`].
-    pub fn feature(&self, path: StepPath, by_key: bool) -> Feature {
-        let is_alone = path == StepPath::Alone;
-        match self {
-            // Extending a session needs only `Sessions`: until a rolling upgrade is finalized, the
-            // row is written in the previous release's format.
-            Self::Session(SessionAction::Slide(_)) => Feature::Sessions,
-            Self::Session(_) | Self::Put { is_login: true, .. } => Feature::WholeSessions,
-            Self::Put { stamp: Some(_), .. } => Feature::Sessions,
-            Self::Update { expiry, .. } if *expiry == Expiry::Never => Feature::RealmItems,
-            Self::Update { .. } => Feature::Transactions,
-            Self::Take if !is_alone => Feature::RealmItems,
-            Self::Add { .. } if !is_alone => Feature::Transactions,
-            Self::Add { bounds, .. } if bounds.is_some() || by_key => Feature::RealmItems,
-            Self::Keep | Self::Put { .. } | Self::Delete | Self::Take | Self::Add { .. } | Self::Clear => {
-                Feature::Items
-            }
         }
     }
 }

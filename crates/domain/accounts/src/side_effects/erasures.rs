@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{Account, AccountState, CaseId, Erasure, Feature, Millis};
+use holdfast_types::{Account, AccountState, CaseId, Erasure, Millis};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::{Operation, Privacy, View, kind};
@@ -13,13 +13,11 @@ pub(super) fn add_ledger_entries<V: View>(
     before: Option<&Account>,
     after: &Account,
 ) -> OpResult<(), V> {
-    if draft.has_feature(Feature::RequestsInLedger)
-        && !matches!(after.state(), AccountState::Deleted | AccountState::Merged)
-    {
+    if !matches!(after.state(), AccountState::Deleted | AccountState::Merged) {
         log_deletions_and_holds(draft, before, after);
     }
     let was = before.map(Account::state);
-    if was == Some(after.state()) || !draft.has_feature(Feature::Erasures) {
+    if was == Some(after.state()) {
         return Ok(());
     }
     let account = || after.id.clone();

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_types::{Account, Feature, LegalHold};
+use holdfast_types::{Account, LegalHold};
 
 use crate::draft::PlanDraft;
 use crate::{HeldRevisionKey, RequiredRight, Row, RowKey, View};
@@ -20,12 +20,12 @@ pub(super) fn preserve_held_revisions<V: View>(
     if had != after.legal_holds {
         draft.add_required_right(RequiredRight::Hold);
     }
-    let copy = before.filter(|_| draft.has_feature(Feature::HeldRevisions));
     for hold in &mut after.legal_holds {
         let earlier = had
             .iter()
             .find(|old| old.is_for_case(draft.ctx.realm, &hold.case_reference));
-        hold.kept_revision = earlier.and_then(|old| old.kept_revision.or(copy.map(|copy| copy.revision)));
+        hold.kept_revision =
+            earlier.and_then(|old| old.kept_revision.or(before.map(|before| before.revision)));
     }
     let (kept, keeps) = (
         held_revision_numbers(had),
@@ -38,7 +38,7 @@ pub(super) fn preserve_held_revisions<V: View>(
     for revision in kept.difference(&keeps) {
         draft.delete(key(*revision));
     }
-    if let Some(copy) = copy.filter(|copy| keeps.contains(&copy.revision)) {
+    if let Some(copy) = before.filter(|copy| keeps.contains(&copy.revision)) {
         draft.put(key(copy.revision), Row::Held(copy.clone()));
     }
 }

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_types::{AccountId, CanonicalIdentifier, Feature, Refusal};
+use holdfast_types::{AccountId, CanonicalIdentifier, Refusal};
 
 use crate::draft::{AccountEffect, CredentialChange, OpResult, OperationError, PlanDraft};
 use crate::secrets::passkey_claims;
@@ -17,9 +17,6 @@ pub(super) fn update_passkey_claims<V: View>(
     effect: &AccountEffect,
     changes: &[CredentialChange],
 ) -> OpResult<(), V> {
-    if !draft.has_feature(Feature::WholePasskeys) {
-        return Ok(());
-    }
     // The accounts that have each passkey, before and after.
     let mut owners: BTreeMap<CanonicalIdentifier, [Vec<&AccountId>; 2]> = BTreeMap::new();
     for change in changes {

@@ -3,7 +3,7 @@
 //! the rest.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, Credential, CredentialValue, Feature, IdentifierKind, Restriction};
+use holdfast_types::{Account, Credential, CredentialValue, IdentifierKind, Restriction};
 
 use crate::draft::{CredentialChange, PlanDraft};
 use crate::operation::LOCKED_OUT;
@@ -35,8 +35,7 @@ pub(super) fn end_sessions_on_credential_change<V: View>(
             ends_sessions: true,
             ..
         }
-    ) && draft.has_feature(Feature::RequiredSessions)
-        && !planted!("first-password-keeps-sessions");
+    ) && !planted!("first-password-keeps-sessions");
     if is_asked || !change.before.iter().all(stays) {
         draft.end_sessions(&change.account);
     }
@@ -52,7 +51,7 @@ pub(super) fn update_sessions_ended_time<V: View>(
 ) {
     after.sessions_ended_ms = match before {
         None => 0,
-        Some(before) if draft.has_feature(Feature::Sessions) && ends_sessions(draft, kind, before, after) => {
+        Some(before) if ends_sessions(draft, kind, before, after) => {
             reached!("sessions.ended");
             // Use a time instead of a counter. A counter could repeat after a restore that keeps
             // sessions, which would make ended sessions valid again.

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::planted;
-use holdfast_types::{Credential, Feature, RetiredSecret};
+use holdfast_types::{Credential, RetiredSecret};
 
 use crate::draft::{AccountEffect, CredentialChange, OpResult, PlanDraft};
 use crate::limits::RETIRED_SECRETS_MAX;
@@ -31,9 +31,7 @@ pub(super) fn propagate_replay_counters<V: View>(
     let is_of_two = effect.kind.is_some_and(ChangeKind::involves_two_accounts);
     // Logins and new accounts need not read the replaced and revoked (retired) secrets: a login
     // replaces no secret, and a new account has no earlier ones.
-    let remembers = draft.has_feature(Feature::UsedSecrets)
-        && effect.before.is_some()
-        && (is_of_two || changes.iter().any(comes_or_goes));
+    let remembers = effect.before.is_some() && (is_of_two || changes.iter().any(comes_or_goes));
     let mut stored = BTreeMap::new();
     for change in changes.iter().filter(|_| remembers) {
         stored.insert(

@@ -2,17 +2,24 @@
 //!
 //! ```text
 //! create ann email=ann@example.com email!=a@example.com name="Ann Lee" label.tier=gold attr.age=7
-//! restrict=fraud update ann name=Ann locale=de-CH set.age=8 unset.age restrict= etag=1 change ann
-//! add:email=a@b.ch remove:phone=+41446681800 replace:email=old@b.ch>new@b.ch move:email=b@b.ch<bob
-//! delete ann | undelete ann | purge ann | import upsert ann email=… restore skip ann email=…
-//! created=-300d deleted=-2d purge=+28d | restore create ann deleted=-40d purged=-10d restore
-//! create bob merged=ann race: create ann email=x@y.ch / create bob email=x@y.ch      (both
-//! evaluated before either is applied) wait 30d | ahead 1h (the wall clock only) | realm
-//! quarantine=0s grace=1d window=1h bytes=2000 region=CH unverified=hold displace=yes level 2 (the
-//! feature level) | brief (from now on, no rows and events) | held (kept revisions) show ann |
-//! claims | lookup email=ann@example.com | login email=ann@example.com ``` [`credentials`] has the
-//! commands about credentials and logins, [`identifiers`] those about single identifiers, and
-//! [`lifecycle`] those about restrictions, legal holds, immediate purges and merges.
+//! create ann restrict=fraud
+//! update ann name=Ann locale=de-CH set.age=8 unset.age restrict= etag=1
+//! change ann add:email=a@b.ch remove:phone=+41446681800 replace:email=old@b.ch>new@b.ch
+//! change ann move:email=b@b.ch<bob
+//! delete ann | undelete ann | purge ann | import upsert ann email=…
+//! restore skip ann email=… created=-300d deleted=-2d purge=+28d
+//! restore create ann deleted=-40d purged=-10d | restore create bob merged=ann
+//! race: create ann email=x@y.ch / create bob email=x@y.ch (both evaluated before one is applied)
+//! old: hold ann case=1 (stores the rows as release 0.2.0 did)
+//! wait 30d | ahead 1h (the wall clock only)
+//! realm quarantine=0s grace=1d window=1h bytes=2000 region=CH unverified=hold displace=yes
+//! brief (from now on, no rows and events) | held (kept revisions)
+//! show ann | claims | lookup email=ann@example.com | login email=ann@example.com
+//! ```
+//!
+//! [`credentials`] has the commands about credentials and logins, [`identifiers`] those about
+//! single identifiers, and [`lifecycle`] those about restrictions, legal holds, immediate purges
+//! and merges.
 //!
 //! After the kind of an identifier, `!` means primary, `?` not primary, `~` verified, and `^` not
 //! for logging in. Any mutation accepts `request=NAME` (the same name means the same request id),
@@ -73,6 +80,9 @@ impl ScriptRunner {
         if let Some(both) = line.strip_prefix("race: ") {
             return self.run_concurrently(both);
         }
+        if let Some(line) = line.strip_prefix("old: ") {
+            return self.run_with_old_rows(line);
+        }
         let words = split_words(line);
         let rest = &words[1..];
         match words[0].as_str() {
@@ -99,10 +109,6 @@ impl ScriptRunner {
             "check" => self.check_availability(&rest[0]),
             "owner" => self.passkey_owner(&rest[0]),
             "held" => self.describe_held_revisions(),
-            "level" => {
-                self.view.feature_level = Some(rest[0].parse().unwrap());
-                vec![]
-            }
             "brief" => {
                 self.is_brief = true;
                 vec![]
@@ -113,6 +119,32 @@ impl ScriptRunner {
                 self.apply(evaluation)
             }
         }
+    }
+
+    /// Release 0.2.0 stored no claims on passkeys, and no copies for legal holds.
+    fn run_with_old_rows(&mut self, line: &str) -> Vec<String> {
+        let request = self.request(&split_words(line));
+        let Ok(Evaluation::Propose(mut plan)) = self.evaluate(&request) else {
+            panic!("`{line}` stores nothing");
+        };
+        let mut passkeys = Vec::new();
+        for (_, row) in &mut plan.writes {
+            match row {
+                Some(Row::Credentials(all)) => passkeys.extend(passkey_claims(all)),
+                Some(Row::Account(account)) => {
+                    for hold in &mut account.legal_holds {
+                        hold.kept_revision = None;
+                    }
+                }
+                _ => {}
+            }
+        }
+        plan.writes.retain(|(key, _)| match key {
+            RowKey::Held(_) => false,
+            RowKey::Claim(claim) => !passkeys.contains(claim),
+            _ => true,
+        });
+        self.apply(Ok(Evaluation::Propose(plan)))
     }
 
     fn run_concurrently(&mut self, both: &str) -> Vec<String> {
