@@ -10,7 +10,6 @@ use serde_json::json;
 use tonic::{Code, Status};
 
 use crate::common::http::call;
-use crate::common::stored::upgrading_cluster;
 use crate::common::{Cluster, account_name, create, lookup, reason, request_id};
 
 const REALM: &str = "realms/default";
@@ -165,7 +164,9 @@ fn batch_change(changes: Vec<Change>) -> v1::BatchChangeAccountsRequest {
 }
 
 /// Sends the same batch to each node. It takes effect once, although an account has changed since.
-async fn each_change_succeeds_or_fails_by_itself_and_once(cluster: &Cluster) {
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_a_batch_are_independent() {
+    let cluster = &Cluster::started(3).await;
     create_accounts(cluster, &["ann", "ben", "cid"]).await;
     let delete = v1::DeleteAccountRequest {
         name: account_name("nobody"),
@@ -210,19 +211,6 @@ async fn each_change_succeeds_or_fails_by_itself_and_once(cluster: &Cluster) {
             assert_eq!(answer.into_inner().results[0].revision, 3);
         }
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn changes_of_a_batch_are_independent() {
-    let cluster = Cluster::started(3).await;
-    each_change_succeeds_or_fails_by_itself_and_once(&cluster).await;
-}
-
-/// Until the upgrade is final, each change has a log entry of its own.
-#[tokio::test(start_paused = true)]
-async fn changes_of_a_batch_are_independent_during_an_upgrade() {
-    let cluster = upgrading_cluster().await;
-    each_change_succeeds_or_fails_by_itself_and_once(&cluster).await;
 }
 
 /// The fields that an invalid request violates, and their descriptions.

@@ -13,7 +13,7 @@ use uuid::{NoContext, Timestamp, Uuid};
 
 use crate::common::json::Api;
 use crate::common::time::TestClock;
-use crate::common::{Cluster, eventually, request_id, stored};
+use crate::common::{Cluster, eventually, request_id};
 use crate::items::{count_rows, item};
 
 const REALM: &str = "realms/default";
@@ -32,10 +32,7 @@ struct ClockFixture {
 
 impl ClockFixture {
     async fn new(nodes: u64) -> Self {
-        Self::with_cluster(Cluster::started(nodes).await).await
-    }
-
-    async fn with_cluster(cluster: Cluster) -> Self {
+        let cluster = Cluster::started(nodes).await;
         let increment = json!({ "name": item(ANN, "notes/count"), "delta": 1, "requestId": request_id() });
         let world = ClockFixture { cluster, increment };
         let collections = json!({ "notes": {}, "sessions": { "defaultTtl": "300s", "itemsMax": 3 } });
@@ -243,24 +240,6 @@ async fn an_outage_of_hours_confirms_itself() {
     assert!(!world.is_bob_purged().await);
     sleep(Duration::from_secs(30)).await;
     assert!(world.is_bob_purged().await && world.alarm().await.is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_leap_is_held_back_before_the_upgrade_is_final() {
-    let mut cluster = stored::stopped_at_level(4).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let mut world = ClockFixture::with_cluster(cluster).await;
-    world.restart_with_skew(40 * DAY_MS).await;
-    world.set_clocks(0).await;
-    assert!(world.alarm().await.contains("finish the upgrade"));
-    world.retry_increment().await;
-    world.assert_ttl_is_kept().await;
-    world.api().ok("FinalizeUpgrade", json!({})).await;
-    eventually("the alarm ends", async || world.alarm().await.is_empty()).await;
-    assert!(world.has_session("old").await && !world.is_bob_purged().await);
 }
 
 /// Confirming a wrong time leaves the same state that release 0.4.0 left after any clock error.

@@ -8,7 +8,6 @@ use holdfast_wire::v1;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use crate::common::stored::upgrading_cluster;
 use crate::common::{Cluster, create, eventually, lookup, reason, request_id, update_realm, with_timeout};
 
 /// While the disk stalls, admitted requests are answered before their deadline with an unknown
@@ -202,11 +201,10 @@ async fn changes_after_one_without_a_quorum_are_refused() {
     assert!(took < Duration::from_secs(12), "{took:?}");
 }
 
-/// Until the upgrade is final, updates of one account wait for its latch. All of them take effect,
-/// through every node.
+/// All concurrent updates of one account take effect, through every node.
 #[tokio::test(flavor = "multi_thread")]
 async fn updates_of_one_account_do_not_starve_each_other() {
-    let cluster = upgrading_cluster().await;
+    let cluster = Cluster::started(3).await;
     let account = cluster
         .accounts(1)
         .create_account(create("ann@example.com"))

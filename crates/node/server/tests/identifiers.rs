@@ -95,12 +95,12 @@ async fn a_uuid_finds_its_account_in_upper_and_lower_case() {
     assert_eq!(batch.not_found_names, [name("nobody")]);
 }
 
-/// No member of release 0.1.0 can store identifiers here, so creates need not look for them.
+/// No identifier of normalizer version 1 can be stored here, so creates need not look for them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_has_no_identifiers_of_older_rules() {
     let cluster = Cluster::started(3).await;
     let group = cluster.nodes[&cluster.leader().unwrap()].group();
-    assert!(group.state().feature_level >= 2);
+    assert_eq!(group.state().feature_level, holdfast_types::FEATURE_LEVEL);
     let realm = schema::realm::read(&*group.view(), RealmNumber(1))
         .unwrap()
         .unwrap();

@@ -9,14 +9,14 @@ use std::ops::Bound::Unbounded;
 use std::time::Duration;
 
 use holdfast_accounts::testing::fake_password_hash;
-use holdfast_storage::engine::{Batch, Direction, Engine};
+use holdfast_storage::engine::Direction;
 use holdfast_types::Family;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use crate::common::json::Api;
 use crate::common::secured::{Authority, PEER_NAME, TlsCluster};
-use crate::common::{Cluster, eventually, stored};
+use crate::common::{Cluster, eventually};
 use crate::items::item;
 
 const DEFAULT: &str = "realms/default";
@@ -193,51 +193,6 @@ async fn shares_stop_growth_and_floods_but_not_deletes_or_other_realms() {
     }
     assert!(waits[..100].iter().all(|ms| *ms < 50), "{waits:?}");
     assert!(waits.iter().any(|ms| *ms > 50), "{waits:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_upgraded_cluster_gets_items_and_counts_only_once_the_upgrade_is_final() {
-    let mut cluster = stored::stopped_at_level(2).await;
-    for id in 1..=3 {
-        let mut batch = Batch::default();
-        batch.delete(Family::Meta, &b"\0\0\0\0u\0\0\0\x01b"[..]);
-        cluster.disks[&id].open().unwrap().write(batch).unwrap();
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, 1);
-    for id in ["ann", "bob", "eve"] {
-        api.account(DEFAULT, id).await;
-    }
-    let refused = api
-        .try_rule(DEFAULT, "collections", json!({ "notes": {} }))
-        .await
-        .unwrap_err();
-    assert_eq!(refused.reason, "UPGRADE_UNFINISHED");
-    assert_eq!(
-        api.fails("CreateRealm", json!({ "realm": { "name": SHOP } }))
-            .await,
-        "UPGRADE_UNFINISHED"
-    );
-    let is_counted =
-        async || api.ok("GetRealm", json!({ "name": DEFAULT })).await["realm"]["usage"].is_object();
-    assert!(!is_counted().await);
-
-    eventually("the upgrade is final", async || {
-        api.call("FinalizeUpgrade", json!({})).await.is_ok()
-    })
-    .await;
-    api.ok(
-        "PurgeAccount",
-        json!({ "name": format!("{DEFAULT}/accounts/eve"), "context": { "reason": "asked" } }),
-    )
-    .await;
-    eventually("the accounts are counted", is_counted).await;
-    create_shop(&api).await;
-    for id in ["ann", "bob"] {
-        api.account(SHOP, id).await;
-    }
-    assert_eq!(api.usage(DEFAULT).await, api.usage(SHOP).await);
 }
 
 /// Starts nodes that authenticate callers, with the realm `shop`. The callers `shop` and `boss`

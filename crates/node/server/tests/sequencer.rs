@@ -13,7 +13,6 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::common::json::Api;
-use crate::common::stored::upgrading_cluster;
 use crate::common::time::TestClock;
 use crate::common::{Cluster, create, reason, request_id};
 
@@ -320,10 +319,4 @@ async fn items_of_an_import_share_log_entries() {
     import_twice(&cluster).await;
     let entries = cluster.nodes[&leader].group().applied_index() - before;
     assert!(entries < IMPORT_ITEMS / 10, "{entries} entries");
-}
-
-/// Until the upgrade is final, each item is a message and a log entry of its own.
-#[tokio::test(start_paused = true)]
-async fn items_of_an_import_keep_their_order_during_an_upgrade() {
-    import_twice(&upgrading_cluster().await).await;
 }

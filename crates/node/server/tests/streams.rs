@@ -14,7 +14,6 @@ use prost::Message;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
-use crate::common::stored::upgrading_cluster;
 use crate::common::time::TestClock;
 use crate::common::{Cluster, create, eventually, lookup, new_uuid, reason, request_id, update_realm};
 
@@ -617,17 +616,7 @@ async fn a_restore_brings_accounts_back_as_they_were() {
 /// A purge that became due between export and restore is executed after the restore.
 #[tokio::test(start_paused = true)]
 async fn a_restored_account_is_purged_at_its_original_time() {
-    restore_and_purge(&Cluster::started(3).await).await;
-}
-
-/// Until the upgrade is final, the leader receives each item in a message of its own.
-#[tokio::test(start_paused = true)]
-async fn a_restored_account_is_purged_at_its_original_time_during_an_upgrade() {
-    restore_and_purge(&upgrading_cluster().await).await;
-}
-
-/// Restores an account through a follower, and waits for its purge.
-async fn restore_and_purge(cluster: &Cluster) {
+    let cluster = &Cluster::started(3).await;
     let now = TestClock.now();
     let day = 86_400_000;
     let account = v1::Account {

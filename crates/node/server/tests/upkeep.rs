@@ -4,12 +4,15 @@ mod disputes;
 
 use std::time::Duration;
 
-use holdfast_machine::FEATURE_LEVEL;
 use holdfast_node::DamagedData;
+use holdfast_storage::engine::{Batch, Engine};
 use holdfast_storage_testing::faulty::FaultyDisk;
+use holdfast_types::{FEATURE_LEVEL, Family, LEVEL_MIN, RowKind, ShardId};
 use holdfast_wire::status::ErrorView;
 use holdfast_wire::v1;
+use serde_json::json;
 
+use crate::common::json::Api;
 use crate::common::stored::{change_state, stopped_at_level};
 use crate::common::{Cluster, create, eventually, reason, request_id};
 
@@ -36,8 +39,8 @@ async fn voters(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final() {
-    let mut cluster = stopped_at_level(1).await;
+async fn an_upgrade_is_finalized_on_command_once_all_members_support_it() {
+    let mut cluster = stopped_at_level(LEVEL_MIN).await;
     cluster.start(1).await;
     cluster.start(2).await;
     cluster.wait_ready().await;
@@ -49,7 +52,7 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
     eventually("the upgrade can be finished", || async {
         leader_shard_status(&cluster).await.is_some_and(|shard| {
             let levels = (shard.feature_level, shard.pending_feature_level);
-            levels == (1, FEATURE_LEVEL) && shard.finalize_time.is_some()
+            levels == (LEVEL_MIN, FEATURE_LEVEL) && shard.finalize_time.is_some()
         })
     })
     .await;
@@ -71,24 +74,21 @@ async fn what_the_earlier_release_cannot_read_waits_until_the_upgrade_is_final()
         context: None,
         account_etag: String::new(),
     };
-    let error = cluster
-        .credentials(1)
-        .add_credential(add.clone())
-        .await
-        .unwrap_err();
-    assert_eq!(reason(&error), "UPGRADE_UNFINISHED");
-    assert!(error.message().contains("--finalize"), "{error:?}");
+    // The cluster serves meanwhile, and its writes do not end the way back.
+    cluster.credentials(1).add_credential(add).await.unwrap();
+    let level = async || leader_shard_status(&cluster).await.unwrap().feature_level;
+    assert_eq!(level().await, LEVEL_MIN);
 
     // A second call has no effect and does not fail.
     for _ in 0..2 {
         assert_eq!(finalize_upgrade(&cluster).await.unwrap(), FEATURE_LEVEL);
     }
-    cluster.credentials(1).add_credential(add).await.unwrap();
+    assert_eq!(level().await, FEATURE_LEVEL);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_upgrade_becomes_final_by_itself() {
-    let mut cluster = stopped_at_level(1).await;
+    let mut cluster = stopped_at_level(LEVEL_MIN).await;
     for id in 1..=3 {
         let config = cluster.configs.get_mut(&id).unwrap();
         config.automation.finalize_upgrade_after_s = 2;
@@ -100,6 +100,44 @@ async fn an_upgrade_becomes_final_by_itself() {
             .is_some_and(|shard| shard.feature_level == FEATURE_LEVEL && shard.pending_feature_level == 0)
     })
     .await;
+}
+
+/// A raised level does not mean migrated data. One node of three elects no leader, so the backfills
+/// cannot run until the others start.
+#[tokio::test(start_paused = true)]
+async fn an_unfinished_backfill_gives_no_wrong_answer() {
+    const REALM: &str = "realms/default";
+    const BASE_USAGE_KEY: &[u8] = b"\0\0\0\0u\0\0\0\x01b";
+    let mut cluster = stopped_at_level(LEVEL_MIN).await;
+    for disk in cluster.disks.values() {
+        let mut batch = Batch::default();
+        batch.delete(Family::Meta, RowKind::PasskeySweep.prefix(ShardId(0)).to_vec());
+        batch.delete(Family::Meta, BASE_USAGE_KEY);
+        disk.open().unwrap().write(batch).unwrap();
+    }
+    cluster.start(1).await;
+    let api = Api::of(&cluster, 1);
+    let stale = json!({ "stale": {} });
+    let find_passkey = async || {
+        let request = json!({ "parent": REALM, "passkeyRawId": "a2V5", "consistency": stale });
+        api.call("GetLoginRecord", request).await.unwrap_err()
+    };
+    let is_counted = async || {
+        let request = json!({ "name": REALM, "consistency": stale });
+        api.ok("GetRealm", request).await["realm"]["usage"].is_object()
+    };
+    let refused = find_passkey().await;
+    assert_eq!(refused.reason, "INDEX_NOT_READY", "{refused:?}");
+    assert!(refused.retry_after.is_some(), "{refused:?}");
+    assert!(!is_counted().await);
+
+    cluster.start(2).await;
+    cluster.start(3).await;
+    eventually("the passkeys are indexed", async || {
+        find_passkey().await.reason == "CREDENTIAL_NOT_FOUND"
+    })
+    .await;
+    eventually("the accounts are counted", is_counted).await;
 }
 
 /// A member keeps its data directory on another machine. A machine with an empty directory cannot

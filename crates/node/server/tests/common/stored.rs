@@ -38,16 +38,6 @@ pub(crate) async fn stopped_at_level(level: u32) -> Cluster {
     cluster
 }
 
-/// Three nodes whose upgrade from release 0.1.0 is unfinished.
-pub(crate) async fn upgrading_cluster() -> Cluster {
-    let mut cluster = stopped_at_level(1).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    cluster
-}
-
 /// Changes the stored state of a node that is stopped.
 pub(crate) fn change_state(disk: &FaultyDisk, change: impl FnOnce(&mut State)) {
     let engine = disk.open().unwrap();

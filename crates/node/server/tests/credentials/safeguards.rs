@@ -1,4 +1,4 @@
-//! Codes with a purpose, whole passkeys and time steps, through the API and across an upgrade.
+//! Codes with a purpose, whole passkeys and time steps, through the API.
 
 use holdfast_accounts::testing::fake_password_hash;
 use holdfast_wire::v1;
@@ -7,9 +7,7 @@ use holdfast_wire::v1::record_login_request::Used;
 use tonic::Status;
 
 use super::{add_credential, create_ann, hash_of, login_record_for, record_login, start_with_account};
-use crate::common::imports::import_all;
-use crate::common::stored::stopped_at_level;
-use crate::common::{Cluster, create, eventually, password_code_request, reason, request_id};
+use crate::common::{Cluster, create, password_code_request, reason, request_id};
 
 fn passkey(raw_id: &str) -> v1::Passkey {
     v1::Passkey {
@@ -162,74 +160,4 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
     };
     let record = credentials.get_login_record(old_id).await.unwrap().into_inner();
     assert_eq!(record.merged_into, bob);
-}
-
-/// Until an upgrade from 0.2.0 is finalized, that release's requests work and nothing newer is
-/// stored. Afterwards its passkeys are found, even if the migration needs several steps.
-#[tokio::test(start_paused = true)]
-async fn passkeys_of_the_release_before_are_found_after_the_upgrade() {
-    const PASSKEY_COUNT: u64 = 300;
-    let mut cluster = stopped_at_level(2).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let (ann, bob) = (create_ann(&cluster).await, create_bob(&cluster).await);
-    let mut credentials = cluster.credentials(1);
-    for name in [&ann, &bob] {
-        credentials
-            .add_credential(add_credential(name, Value::Passkey(passkey("shared"))))
-            .await
-            .unwrap();
-    }
-    let items = (1..=PASSKEY_COUNT).map(|index| v1::ImportItem {
-        index,
-        account_id: format!("p{index}"),
-        account: Some(v1::Account::default()),
-        credentials: add_credential("", Value::Passkey(passkey(&index.to_string())))
-            .credential
-            .into_iter()
-            .collect(),
-        ..Default::default()
-    });
-    let options = v1::ImportOptions {
-        mode: v1::ImportMode::Create.into(),
-        ..v1::ImportOptions::default()
-    };
-    import_all(cluster.accounts(1), options, items.collect())
-        .await
-        .unwrap();
-    let synced = v1::Passkey {
-        backup_eligible: Some(true),
-        ..passkey("synced")
-    };
-    for refused in [
-        credentials
-            .add_credential(add_credential(&ann, Value::Passkey(synced)))
-            .await
-            .unwrap_err(),
-        cluster
-            .identifiers(1)
-            .create_verification_code(password_code_request(&ann))
-            .await
-            .unwrap_err(),
-        find_by_passkey(&cluster, "shared").await.unwrap_err(),
-    ] {
-        assert_eq!(reason(&refused), "UPGRADE_UNFINISHED");
-    }
-
-    eventually("the upgrade is final", async || {
-        let request = v1::FinalizeUpgradeRequest::default();
-        cluster.cluster(1).finalize_upgrade(request).await.is_ok()
-    })
-    .await;
-    eventually("the sweep is complete", async || {
-        reason(&find_by_passkey(&cluster, "unknown").await.unwrap_err()) == "CREDENTIAL_NOT_FOUND"
-    })
-    .await;
-    for index in 1..=PASSKEY_COUNT {
-        let record = find_by_passkey(&cluster, &index.to_string()).await.unwrap();
-        assert_eq!(record.name, format!("realms/default/accounts/p{index}"));
-    }
-    assert!([ann, bob].contains(&find_by_passkey(&cluster, "shared").await.unwrap().name));
 }

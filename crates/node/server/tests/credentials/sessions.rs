@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use std::ops::Bound::Unbounded;
 
 use crate::common::json::Api;
-use crate::common::{Cluster, request_id, stored};
+use crate::common::{Cluster, request_id};
 use crate::items::item;
 
 const REALM: &str = "realms/default";
@@ -220,26 +220,4 @@ async fn a_passwords_last_use_follows_it_although_a_login_leaves_its_row_alone()
     assert_eq!(last_use(ANN).await, "2020-01-03T00:00:00Z");
     replace(json!({ "passwordHash": { "hash": fake_password_hash("second") } })).await;
     assert_eq!(last_use(ANN).await, Value::Null);
-}
-
-/// The previous release would drop a credential's last use from the activity row.
-#[tokio::test(start_paused = true)]
-async fn no_session_is_stored_while_the_upgrade_can_be_undone() {
-    let mut cluster = stored::stopped_at_level(4).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, cluster.follower());
-    let login = create_ann_login(&api).await;
-    for node in 1..=3 {
-        let refused = Api::of(&cluster, node)
-            .fails("CompleteLogin", login.clone())
-            .await;
-        assert_eq!(refused, "UPGRADE_UNFINISHED");
-    }
-    let before = sealed_rows(&cluster);
-    let request = json!({ "name": ANN, "result": login["result"], "method": "password", "password": login["password"] });
-    api.ok("RecordLogin", request).await;
-    assert_ne!(sealed_rows(&cluster), before);
 }

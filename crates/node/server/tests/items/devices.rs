@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
-use crate::common::{Cluster, eventually, request_id, stored};
+use crate::common::{Cluster, eventually, request_id};
 
 /// The collection `sessions`, with an idle timeout of 20 seconds and these further rules.
 fn session_rules(mut more: Value) -> Value {
@@ -466,80 +466,6 @@ async fn a_bad_call_names_its_field() {
             "{verb}"
         );
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn sessions_of_the_release_before_go_on_and_get_all_of_it() {
-    let mut cluster = stored::stopped_at_level(6).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, cluster.follower());
-    api.set_rule(REALM, "collections", session_rules(json!({ "itemsMax": 2 })))
-        .await;
-    api.account(REALM, "ann").await;
-    for key in ["b", "a"] {
-        api.log_in(ANN, key).await;
-    }
-    // New values must not shorten the idle timeout, although no row has it.
-    for _ in 0..3 {
-        sleep_seconds(9).await;
-        for key in ["b", "a"] {
-            api.ok("UpdateItem", json!({ "name": name_of(key), "json": "1" }))
-                .await;
-            api.slide(key).await;
-        }
-    }
-    let check = api.check_session("a").await;
-    assert_eq!(
-        seconds_between(&check["checkTime"], &check["item"]["expireTime"]),
-        20
-    );
-    assert!(check["item"]["session"]["id"].is_null());
-    assert_eq!(count_rows(&cluster, RowKind::SessionDue), 0);
-    let write = json!({ "collection": "sessions", "key": "c", "json": "1", "sessionStamp": api.stamp(ANN).await, "isLogin": true });
-    for (verb, request) in [
-        ("RotateSession", json!({ "name": name_of("a"), "newKey": "c" })),
-        (
-            "EndSession",
-            json!({ "parent": format!("{ANN}/collections/sessions") }),
-        ),
-        (
-            "EndSessions",
-            json!({ "name": ANN, "keptSession": { "collection": "sessions", "key": "a" } }),
-        ),
-        ("Transact", json!({ "name": ANN, "writes": [write] })),
-    ] {
-        assert_eq!(api.fails(verb, request).await, "UPGRADE_UNFINISHED", "{verb}");
-    }
-    let all = json!({ "ttlMax": "60s", "itemsMax": 2, "evictOldest": true });
-    for more in [
-        json!({ "ttlMax": "60s" }),
-        json!({ "itemsMax": 2, "evictOldest": true }),
-    ] {
-        let refused = api.try_rule(REALM, "collections", session_rules(more)).await;
-        assert_eq!(refused.unwrap_err().reason, "UPGRADE_UNFINISHED");
-    }
-
-    api.ok("FinalizeUpgrade", json!({})).await;
-    api.set_rule(REALM, "collections", session_rules(all)).await;
-    let details = api.id_and_start("a").await;
-    assert_eq!(details[1], check["item"]["updateTime"]);
-    for _ in 0..3 {
-        sleep_seconds(10).await;
-        api.slide("a").await;
-        api.slide("b").await;
-    }
-    assert_eq!(api.id_and_start("a").await, details);
-    api.log_in(ANN, "c").await;
-    assert_eq!(
-        (
-            api.session_keys().await.as_str(),
-            count_rows(&cluster, RowKind::SessionDue)
-        ),
-        ("a c", 2)
-    );
 }
 
 /// The slow disk makes each round of expiry last for seconds.

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
-use crate::common::{Cluster, eventually, request_id, stored};
+use crate::common::{Cluster, eventually, request_id};
 
 const ANY_ACCOUNT: &str = "realms/default/accounts/-";
 const NOT_FOUND: &str = "ITEM_NOT_FOUND";
@@ -237,42 +237,6 @@ async fn a_lookup_waits_for_the_disk_twice() {
     let began = Instant::now();
     assert_eq!(Api::of(&cluster, 1).look_up(REALM, "keys/k").await, "ann=1");
     assert_eq!(began.elapsed().as_secs(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_new_is_stored_while_the_upgrade_can_be_undone() {
-    let mut cluster = stored::stopped_at_level(3).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, cluster.follower());
-    api.set_rule(REALM, "collections", json!({ "notes": { "uniqueKeys": false } }))
-        .await;
-    api.account(REALM, "ann").await;
-    api.ok(
-        "IncrementItem",
-        json!({ "name": item(ANN, "notes/k"), "delta": 1 }),
-    )
-    .await;
-    let refused = api
-        .try_rule(REALM, "collections", collections())
-        .await
-        .unwrap_err();
-    assert_eq!(refused.reason, "UPGRADE_UNFINISHED");
-    let add = json!([{ "collection": "notes", "key": "k", "increment": { "delta": 1 } }]);
-    let put = json!([{ "collection": "notes", "key": "k", "json": "2" }]);
-    for (verb, request) in [
-        ("UpdateItem", json!({ "name": item(ANN, "notes/k"), "json": "2" })),
-        ("TakeItem", json!({ "name": item(ANY_ACCOUNT, "notes/k") })),
-        ("Transact", json!({ "name": ANN, "writes": add })),
-        (
-            "Transact",
-            json!({ "parent": REALM, "parts": [{ "name": ANN, "writes": put }] }),
-        ),
-    ] {
-        assert_eq!(api.fails(verb, request).await, "UPGRADE_UNFINISHED", "{verb}");
-    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
-use crate::common::{Cluster, eventually, request_id, stored};
+use crate::common::{Cluster, eventually, request_id};
 
 pub(super) const REALM_ITEMS: &str = "realms/default/accounts/-";
 const REALM_OWNER: &str = "COLLECTION_OWNER_REALM";
@@ -199,32 +199,4 @@ async fn lists_take_a_range_and_go_backwards() {
     );
     let across = json!({ "parent": format!("{REALM_ITEMS}/collections/notes"), "descending": true });
     assert_eq!(api.fails("ListItems", across).await, "INVALID_FIELD descending");
-}
-
-#[tokio::test(start_paused = true)]
-async fn it_waits_for_the_end_of_an_upgrade() {
-    let mut cluster = stored::stopped_at_level(4).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, cluster.follower());
-    let refused = api
-        .try_rule(REALM, "collections", collections())
-        .await
-        .unwrap_err();
-    assert_eq!(refused.reason, "UPGRADE_UNFINISHED");
-    let take = json!([{ "collection": "notes", "key": "k", "take": true }]);
-    for part in [
-        json!({ "newAccount": {} }),
-        json!({ "name": REALM_ITEMS }),
-        json!({ "name": ANN, "writes": take }),
-    ] {
-        let parts = json!([part, { "name": BOB, "removeAttributes": ["plan"] }]);
-        assert_eq!(
-            api.fails("Transact", json!({ "parent": REALM, "parts": parts }))
-                .await,
-            "UPGRADE_UNFINISHED"
-        );
-    }
 }

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::{ANN, BOB, REALM, count_rows, item};
 use crate::common::json::Api;
-use crate::common::{Cluster, request_id, stored};
+use crate::common::{Cluster, request_id};
 
 const NOT_FOUND: &str = "ITEM_NOT_FOUND";
 
@@ -358,73 +358,4 @@ async fn no_collection_becomes_one_of_sessions_or_stops_being_one() {
     )
     .await;
     assert!(!api.has_session(ANN, "a").await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn all_of_it_is_refused_until_the_upgrade_is_final() {
-    let mut cluster = stored::stopped_at_level(5).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, cluster.follower());
-    api.set_rule(REALM, "collections", json!({ "notes": { "uniqueKeys": true } }))
-        .await;
-    api.account(REALM, "ann").await;
-    let (id, stamp) = (api.give_password(ANN, "old").await, "07".repeat(16));
-    let kept = json!({ "collection": "notes", "key": "a" });
-    let write = json!({ "collection": "notes", "key": "a", "json": "1", "sessionStamp": stamp });
-    let calls = [
-        ("EndSessions", json!({ "name": ANN })),
-        ("EndRealmSessions", json!({ "name": REALM, "confirm": "default" })),
-        (
-            "PutItem",
-            json!({ "name": item(ANN, "notes/a"), "json": "1", "sessionStamp": stamp }),
-        ),
-        ("Transact", json!({ "name": ANN, "writes": [write] })),
-        (
-            "CompleteLogin",
-            json!({ "name": ANN, "result": "LOGIN_RESULT_SUCCESS", "method": "m", "session": write }),
-        ),
-        (
-            "LookupItem",
-            json!({ "parent": REALM, "collection": "notes", "key": "a", "readMask": "locale" }),
-        ),
-        (
-            "RevokeCredential",
-            json!({ "name": ANN, "credentialId": id, "keptSession": kept }),
-        ),
-        (
-            "ReplaceCredential",
-            json!({ "name": ANN, "credentialId": id, "etag": "1", "credential": password("new"), "samePassword": true }),
-        ),
-    ];
-    for node in 1..=3 {
-        let api = Api::of(&cluster, node);
-        for (verb, request) in &calls {
-            assert_eq!(
-                api.fails(verb, request.clone()).await,
-                "UPGRADE_UNFINISHED",
-                "{verb}"
-            );
-        }
-        assert!(api.stamp(ANN).await.is_null());
-        let refused = api
-            .try_rule(
-                REALM,
-                "collections",
-                json!({ "s": session_collections()["sessions"] }),
-            )
-            .await;
-        assert_eq!(refused.unwrap_err().reason, "UPGRADE_UNFINISHED");
-    }
-    api.ok("FinalizeUpgrade", json!({})).await;
-    api.set_rule(
-        REALM,
-        "collections",
-        json!({ "sessions": session_collections()["sessions"] }),
-    )
-    .await;
-    api.log_in(ANN, "a").await;
-    assert!(api.has_session(ANN, "a").await);
 }

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::sessions::{password, session_collections, start_cluster};
 use super::{ANN, BOB, REALM};
 use crate::common::json::Api;
-use crate::common::{request_id, stored};
+use crate::common::request_id;
 
 fn required_session(key: &str) -> Value {
     json!({ "collection": "sessions", "key": key, "required": true })
@@ -78,36 +78,10 @@ async fn a_first_password_ends_sessions_only_if_the_request_asks() {
     assert!(api.has_session(ANN, "owner").await && !api.has_session(ANN, "stranger").await);
 
     api.log_in(BOB, "bob").await;
-    // A program written for release 0.6.0 sets the first password like this.
+    // Without `endSessions`, the first password ends no session.
     let first = json!({ "name": BOB, "credential": password("first") });
     api.ok("AddCredential", first).await;
     assert!(api.has_session(BOB, "bob").await);
-}
-
-#[tokio::test(start_paused = true)]
-async fn no_session_can_be_required_until_the_upgrade_is_final() {
-    let mut cluster = stored::stopped_at_level(6).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    let api = Api::of(&cluster, cluster.follower());
-    api.set_rule(REALM, "collections", session_collections()).await;
-    api.account(REALM, "ann").await;
-    api.log_in(ANN, "own").await;
-    let kept = json!({ "collection": "sessions", "key": "own" });
-    let first = json!({ "name": ANN, "credential": password("first"), "keptSession": kept });
-    let id = api.ok("AddCredential", first).await["credential"]["credentialId"].take();
-    for node in 1..=3 {
-        for (verb, request) in credential_changes(&id, &required_session("own")) {
-            let refused = Api::of(&cluster, node).fails(verb, request).await;
-            assert_eq!(refused, "UPGRADE_UNFINISHED", "{verb}");
-        }
-    }
-    api.ok("FinalizeUpgrade", json!({})).await;
-    for (verb, request) in credential_changes(&id, &required_session("own")) {
-        api.ok(verb, request).await;
-    }
 }
 
 #[tokio::test(start_paused = true)]

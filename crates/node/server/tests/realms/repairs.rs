@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{DEFAULT, SHOP, start_with_roles};
 use crate::common::http::send_request;
 use crate::common::json::Api;
-use crate::common::{Cluster, request_id, stored};
+use crate::common::{Cluster, request_id};
 
 const ANN: &str = "realms/default/accounts/ann";
 
@@ -99,41 +99,6 @@ async fn restrictions_credentials_and_imports_obey_an_etag() {
         import(&api, "PATCH", json!({ "etag": "5" })).await.unwrap()["revision"],
         "6"
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn they_wait_for_the_end_of_an_upgrade() {
-    let mut cluster = stored::stopped_at_level(3).await;
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    cluster.wait_ready().await;
-    for node in 1..=3 {
-        let api = Api::of(&cluster, node);
-        import(&api, "UPSERT", json!({})).await.unwrap();
-        let history = api.ok("ListAccountChanges", json!({ "name": ANN })).await;
-        assert!(
-            history["changes"][0]
-                .as_object()
-                .unwrap()
-                .get("importId")
-                .is_none()
-        );
-        for (verb, field, mut request) in
-            etag_requests()
-                .into_iter()
-                .chain([("StopCaller", "caller", json!({}))])
-        {
-            request[field] = "1".into();
-            assert_eq!(api.fails(verb, request).await, "UPGRADE_UNFINISHED", "{verb}");
-        }
-        for item in [json!({ "etag": "1" }), json!({ "removeAttributes": ["a"] })] {
-            assert_eq!(
-                import(&api, "PATCH", item).await.unwrap_err(),
-                "UPGRADE_UNFINISHED"
-            );
-        }
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

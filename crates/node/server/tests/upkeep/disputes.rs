@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use holdfast_wire::v1;
 use holdfast_wire::v1::consistency::Mode;
+use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::common::stored::{change_state, upgrading_cluster};
+use crate::common::json::Api;
+use crate::common::stored::change_state;
 use crate::common::{Cluster, create, eventually, lookup, reason};
 
 const ANN: &str = "ann@example.com";
@@ -124,8 +126,7 @@ async fn a_suspect_accepts_no_leadership() {
 }
 
 /// Both nodes restart, so there is no leader that could bring the third up to date.
-async fn check_leaderless_verdict(mut cluster: Cluster) {
-    let [damaged, sound, absent] = stop_one_follower(&mut cluster).await;
+async fn check_leaderless_verdict(mut cluster: Cluster, [damaged, sound, absent]: [u64; 3]) {
     corrupt_digest(&mut cluster, damaged).await;
     wait_for_suspects(&cluster, [damaged, sound]).await;
     cluster.stop(sound).await;
@@ -153,10 +154,17 @@ async fn check_leaderless_verdict(mut cluster: Cluster) {
 
 #[tokio::test(start_paused = true)]
 async fn suspicion_survives_a_restart_until_the_absent_voter_has_judged() {
-    check_leaderless_verdict(Cluster::started(3).await).await;
+    let mut cluster = Cluster::started(3).await;
+    let nodes = stop_one_follower(&mut cluster).await;
+    check_leaderless_verdict(cluster, nodes).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn entries_with_guards_are_judged_too() {
-    check_leaderless_verdict(upgrading_cluster().await).await;
+    let mut cluster = Cluster::started(3).await;
+    let nodes @ [leader, ..] = stop_one_follower(&mut cluster).await;
+    // A change of the access rules is not sequenced. Its entry has guards.
+    let stop = json!({ "caller": "shop" });
+    Api::of(&cluster, leader).ok("StopCaller", stop).await;
+    check_leaderless_verdict(cluster, nodes).await;
 }
