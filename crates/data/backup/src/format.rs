@@ -1,14 +1,14 @@
-//! The file formats of backups and of the archived log. In format 2, each part of a file is one
-//! zstd frame.
+//! The file formats of backups and of the archived log. Files are written in format 2, in which
+//! each part is one zstd frame. Format 1 is only read.
 //!
 //! Parts of about 512 KiB compress nearly as well as whole files. They can be compressed on several
 //! threads, each in a few milliseconds, and a reader never holds a whole file in its plain form.
 
 use bytes::Bytes;
-use holdfast_types::Feature;
 
-/// The newest format that this release reads. The number rises only if older releases could no
-/// longer read the files. New fields do not need a new number, because unknown fields are ignored.
+/// The format that this release writes, and the newest that it reads. The number rises only if
+/// older releases could no longer read the files. New fields do not need a new number, because
+/// unknown fields are ignored.
 pub(crate) const FORMAT_VERSION_MAX: u32 = Format::Compressed as u32;
 /// The maximum uncompressed size of one part of a file, and of a whole log file. No writer exceeds
 /// it.
@@ -21,41 +21,20 @@ const ZSTD_LEVEL: i32 = 3;
 
 /// The format of a backup, or of a file of the archived log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Format {
-    /// The format of release 0.2.0.
+pub(crate) enum Format {
+    /// Uncompressed. Clusters below feature level 3 wrote it.
     Plain = 1,
     /// Parts are compressed, and a backup can be continued.
     Compressed = 2,
 }
 
 impl Format {
-    /// The format for a cluster with this feature level. Below level 3, nodes of release 0.2.0 may
-    /// share the backup location, and the operator may still go back to that release.
-    pub fn for_feature_level(feature_level: u32) -> Self {
-        match Feature::CompressedBackups.is_available_at(feature_level) {
-            false => Format::Plain,
-            true => Format::Compressed,
-        }
-    }
-
     /// The format with this number, which is not above [`FORMAT_VERSION_MAX`].
     pub(crate) fn from_number(number: u32) -> Self {
         match number {
             ..FORMAT_VERSION_MAX => Format::Plain,
             FORMAT_VERSION_MAX.. => Format::Compressed,
         }
-    }
-
-    /// Compresses a part, if this format is compressed.
-    pub(crate) fn compress(self, part: Bytes) -> Bytes {
-        if self == Format::Plain {
-            return part;
-        }
-        let mut packed = vec![0; zstd_safe::compress_bound(part.len())];
-        let length = zstd_safe::compress(&mut packed[..], &part, ZSTD_LEVEL);
-        packed.truncate(length.expect("the buffer has room for any result"));
-        packed.shrink_to_fit();
-        packed.into()
     }
 
     /// Decompresses stored parts, and concatenates them.
@@ -96,6 +75,15 @@ impl Format {
     }
 }
 
+/// Compresses a part.
+pub(crate) fn compress(part: &[u8]) -> Bytes {
+    let mut packed = vec![0; zstd_safe::compress_bound(part.len())];
+    let length = zstd_safe::compress(&mut packed[..], part, ZSTD_LEVEL);
+    packed.truncate(length.expect("the buffer has room for any result"));
+    packed.shrink_to_fit();
+    packed.into()
+}
+
 /// The uncompressed size from the header of a zstd frame. `None` for frames in zstd's legacy
 /// formats: the library can read them, but no release has written any.
 fn uncompressed_size(part: &[u8]) -> Option<u64> {
@@ -112,7 +100,7 @@ mod tests {
     #[test]
     fn parts_shrink_and_return() {
         let parts = ["lovelace".repeat(1_000), String::new(), "ada".into()];
-        let packed = parts.clone().map(|part| FORMAT.compress(part.into()));
+        let packed = parts.each_ref().map(|part| compress(part.as_bytes()));
         assert!(packed[0].len() < 100);
         assert_eq!(FORMAT.decompress(&packed).unwrap(), parts.concat());
     }

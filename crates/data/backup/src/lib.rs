@@ -12,8 +12,8 @@
 //!
 //! The manifest is written last. So a directory without a manifest is an interrupted backup, which
 //! is never restored. It can be continued from its [`Progress`], as long as a node keeps the state.
-//! The chunks come from that node ([`holdfast_consensus::StateExport`]). They are compressed
-//! ([`Format`]), and then encrypted if there is a [`Key`].
+//! The chunks come from that node ([`holdfast_consensus::StateExport`]). They are compressed, and
+//! then encrypted if there is a [`Key`].
 //!
 //! A [`LogArchive`] is stored beside the backups. It has all log entries of the cluster since the
 //! first scheduled backup.
@@ -58,7 +58,6 @@ mod write;
 
 pub use clock_corrections::ArchivedCorrections;
 pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
-pub use format::Format;
 pub use generations::{
     BackupQuery, ChosenBackup, ClusterFamily, ClusterFileRemoval, Fence, FenceConfirmations, Generations,
     LiftFenceRequest, Liveness, Provenance, Role, Summary,

@@ -20,7 +20,7 @@ use holdfast_types::Millis;
 use object_store::{ObjectMeta, PutPayload};
 use serde::{Deserialize, Serialize};
 
-use crate::format::{CONCURRENT_PARTS_MAX, FORMAT_VERSION_MAX, Format, UNCOMPRESSED_BYTES_MAX};
+use crate::format::{CONCURRENT_PARTS_MAX, FORMAT_VERSION_MAX, Format, UNCOMPRESSED_BYTES_MAX, compress};
 use crate::key::{Key, Keys};
 use crate::manifest::{Encryption, digest_text};
 use crate::place::Place;
@@ -215,12 +215,11 @@ impl LogArchive {
         &self,
         file: &LogFile,
         content: &LogContent,
-        format: Format,
         key: Option<&Key>,
     ) -> Result<(), BackupError> {
-        let entries = self.encode_entries(content.entries.clone(), format).await?;
+        let entries = self.encode_entries(content.entries.clone()).await?;
         let mut header = Header {
-            format: format as u32,
+            format: FORMAT_VERSION_MAX,
             previous_term: content.previous_term,
             state_digest: content.state_digest.map(digest_text),
             encryption: key.map(Encryption::new),
@@ -247,14 +246,11 @@ impl LogArchive {
             .await
     }
 
-    /// Encodes the entries, each preceded by its length. Format 2 splits the result into parts,
-    /// which are compressed and preceded by their lengths in turn.
-    async fn encode_entries(&self, entries: Vec<Bytes>, format: Format) -> Result<Vec<u8>, BackupError> {
+    /// Encodes the entries, each preceded by its length. The result is split into parts, which
+    /// are compressed and preceded by their lengths in turn.
+    async fn encode_entries(&self, entries: Vec<Bytes>) -> Result<Vec<u8>, BackupError> {
         let workers = &self.place.workers;
         let plain = workers.run(move || frames::join_parts(&entries)).await;
-        if format == Format::Plain {
-            return Ok(plain);
-        }
         if plain.len() as u64 > UNCOMPRESSED_BYTES_MAX {
             let what = format!("{} bytes of entries are too many for one file", plain.len());
             return Err(BackupError::Invalid(what));
@@ -264,7 +260,7 @@ impl LogArchive {
             .chunks(COMPRESSION_BLOCK_BYTES)
             .map(|part| plain.slice_ref(part))
             .collect();
-        let parts = stream::iter(parts).map(move |part| workers.run(move || format.compress(part)));
+        let parts = stream::iter(parts).map(move |part| workers.run(move || compress(&part)));
         let parts: Vec<Bytes> = parts.buffered(CONCURRENT_PARTS_MAX).boxed().collect().await;
         Ok(frames::join_parts(&parts))
     }

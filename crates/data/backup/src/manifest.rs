@@ -11,7 +11,7 @@ use crate::time::parse_time;
 /// What a backup contains.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The number of the backup's [`Format`](crate::Format).
+    /// The number of the backup's format: 1 is uncompressed, and 2 is compressed.
     pub format: u32,
     /// Which part of the state the backup has.
     pub kind: Kind,

@@ -12,7 +12,7 @@
 use bytes::Bytes;
 use holdfast_types::Millis;
 
-use crate::{BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Place};
+use crate::{BackupError, Key, Keys, LogArchive, LogContent, LogFile, Place};
 
 pub(crate) const DIRECTORY_PREFIX: &str = "start-";
 /// A file is written once it has this many bytes of entries.
@@ -147,10 +147,7 @@ impl InitialRestrictionsWriter<'_> {
             state_digest: None,
             entries: std::mem::take(&mut self.entries),
         };
-        (self
-            .archive
-            .write(&self.file, &content, Format::Compressed, self.key))
-        .await?;
+        (self.archive.write(&self.file, &content, self.key)).await?;
         (self.file.first, self.bytes) = (self.file.last + 1, 0);
         Ok(())
     }

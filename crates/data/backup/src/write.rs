@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use holdfast_consensus::{ExportVerifier, RowStreamBookmark, RowsSummary};
 use holdfast_markers::{crash_point, planted, reached, unlucky};
 
-use crate::format::{CONCURRENT_PARTS_MAX, Format};
+use crate::format::{CONCURRENT_PARTS_MAX, FORMAT_VERSION_MAX, compress};
 use crate::key::{Cipher, Key};
 use crate::manifest::{Encryption, Kind, Manifest, ShardCopy, StoredFile, digest_text, random_json_safe_u64};
 use crate::place::PROGRESS_FILE;
@@ -89,7 +89,6 @@ type PieceStream<'s, T, E> = BoxStream<'s, Result<BookmarkedPiece<T>, E>>;
 impl<'r> Writer<'r> {
     /// Begins to write the backup with this name.
     pub fn begin(reserved: &'r Reservation<'r>, source: Source, key: Option<&Key>) -> Self {
-        let format = Format::for_feature_level(source.feature_level);
         let shard = ShardCopy {
             shard: source.shard,
             log_index: source.log_index,
@@ -104,7 +103,7 @@ impl<'r> Writer<'r> {
             files: Vec::new(),
         };
         let manifest = Manifest {
-            format: format as u32,
+            format: FORMAT_VERSION_MAX,
             kind: Kind::Full,
             name: reserved.name.clone(),
             create_time: source.create_time,
@@ -116,9 +115,7 @@ impl<'r> Writer<'r> {
         };
         let progress = Progress {
             manifest,
-            // Format 1 cannot be resumed: it has no random nonces, so writing a file again would
-            // reuse a nonce.
-            kept_state: source.kept_state.filter(|_| format != Format::Plain),
+            kept_state: source.kept_state,
             bookmark: RowStreamBookmark::default(),
         };
         Writer {
@@ -158,19 +155,18 @@ impl<'r> Writer<'r> {
     ) -> Result<Manifest, E> {
         let (reserved, manifest) = (self.reserved, &self.progress.manifest);
         let (workers, shard) = (&reserved.place.workers, &manifest.shards[0]);
-        let format = Format::from_number(manifest.format);
         let cipher = self.key.as_ref().zip(manifest.encryption.as_ref());
         let cipher =
             cipher.map(|(key, encryption)| Arc::new(key.cipher(encryption, shard.associated_data())));
         let mut recorded = shard.files.len();
 
         let chunks = verify_chunks(chunks.boxed(), self.progress.bookmark.clone(), workers);
-        let files = batch_chunks_into_files(compress_chunks(chunks, format, workers), manifest.bytes());
+        let files = batch_chunks_into_files(compress_chunks(chunks, workers), manifest.bytes());
         let stored = files.zip(stream::iter(recorded..)).map(move |(file, number)| {
             let cipher = cipher.clone();
             async move {
                 let BookmarkedPiece { content, end } = file?;
-                let content = store_file(reserved, format, cipher, number, content).await?;
+                let content = store_file(reserved, cipher, number, content).await?;
                 Ok::<_, E>(BookmarkedPiece { content, end })
             }
         });
@@ -272,12 +268,11 @@ fn verify_chunks<'s, E: From<BackupError> + Send + 's>(
 /// stored.
 fn compress_chunks<'s, E: Send + 's>(
     chunks: PieceStream<'s, Bytes, E>,
-    format: Format,
     workers: &'s Workers,
 ) -> PieceStream<'s, Bytes, E> {
     let pack = move |chunk: Result<BookmarkedPiece<Bytes>, E>| async move {
         let BookmarkedPiece { content, end } = chunk?;
-        let content = workers.run(move || format.compress(content)).await;
+        let content = workers.run(move || compress(&content)).await;
         Ok(BookmarkedPiece { content, end })
     };
     chunks.map(pack).buffered(CONCURRENT_PARTS_MAX).boxed()
@@ -306,13 +301,13 @@ fn batch_chunks_into_files<'s, E: Send + 's>(
 /// Encrypts and stores the file with this number.
 async fn store_file(
     reserved: &Reservation<'_>,
-    format: Format,
     cipher: Option<Arc<Cipher>>,
     number: usize,
     chunks: Vec<Bytes>,
 ) -> Result<StoredFile, BackupError> {
     let name = reserved.file_name(number);
-    let nonce = (cipher.is_some() && format != Format::Plain).then(random_json_safe_u64);
+    // A resumed backup may write a file again, which must not reuse a nonce.
+    let nonce = cipher.is_some().then(random_json_safe_u64);
     let seal = move || {
         let mut content = frames::join_parts(&chunks);
         drop(chunks);

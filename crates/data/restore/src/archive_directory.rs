@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use holdfast_backup::{
-    BackupError, Format, Keys, Ledger, Liveness, LogArchive, LogContent, LogFile, Place, RefusalKind,
-    StopRecord, StopRecords,
+    BackupError, Keys, Ledger, Liveness, LogArchive, LogContent, LogFile, Place, RefusalKind, StopRecord,
+    StopRecords,
 };
 use holdfast_consensus::{AmendableState, LogPosition, Survivor, archived_command, stored_entries};
 use holdfast_machine::{Body, State};
@@ -138,14 +138,11 @@ pub(crate) async fn archive_remaining_log(
     };
     let own = archive.encryption(&end).await.ok().flatten();
     let own = own.and_then(|one| keys.with_fingerprint(&one.key_fingerprint?));
-    let (key, format) = (
-        own.or(keys.keys.first()),
-        Format::for_feature_level(state.feature_level),
-    );
+    let key = own.or(keys.keys.first());
     while let Some((file, mut content)) = build_next_log_file(view, &end)? {
         let is_last = stored_entries(view, SHARD, file.last + 1).next().is_none();
         content.state_digest = is_last.then_some(state.digest);
-        archive.write(&file, &content, format, key).await?;
+        archive.write(&file, &content, key).await?;
         end = file;
     }
     archive.grant_folder_owner_access().await

@@ -24,7 +24,7 @@ use super::{
     state_read_error,
 };
 use crate::log_archive::{LogContent, LogFile};
-use crate::{BackupError, Fault, Format, Key, Keys};
+use crate::{BackupError, Fault, Key, Keys};
 
 /// The maximum number of ledger files that one run of the copier verifies.
 const FILES_VERIFIED_PER_RUN_MAX: usize = 16;
@@ -431,7 +431,7 @@ impl CopyRun<'_> {
             entries: entries.collect::<Result<_, _>>().map_err(state_read_error)?,
         };
         let archive = self.ledger.archive();
-        archive.write(file, &content, Format::Compressed, self.key).await
+        archive.write(file, &content, self.key).await
     }
 
     fn diverged_history_error(&self, number: u64) -> BackupError {

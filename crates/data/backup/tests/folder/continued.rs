@@ -184,10 +184,7 @@ async fn a_replay_continues_unless_it_has_passed_the_moment() {
     // A state that differs from the archive's digest is not accepted by the second attempt either.
     let mut content = archive.read(files[9].clone(), &Keys::default()).await.unwrap();
     content.state_digest = Some([0; 16]);
-    archive
-        .write(&files[9], &content, Format::Compressed, None)
-        .await
-        .unwrap();
+    archive.write(&files[9], &content, None).await.unwrap();
     let differs = restore_until_cut(&place, &disk, newest, |_| false).await.1;
     assert!(matches!(differs, Err(BackupError::Replay(_))));
 

@@ -1,5 +1,5 @@
-//! Which backup format is written, and that the stored sample of format 2 is still read. The
-//! samples of format 1 are in the repository's `tests/released`.
+//! The backup format that is written, and that the stored sample of format 2 is still read. The
+//! samples of format 1 are in the repository's `tests/released` and `tests/stories/backup/samples`.
 
 use super::*;
 
@@ -11,7 +11,7 @@ fn sample_key() -> Key {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn files_are_compressed_once_no_node_of_release_0_2_0_can_share_the_place() {
+async fn files_are_compressed_and_a_newer_format_is_refused() {
     let group = empty_group().await;
     let index = put_value(&group, 1, 1, "lovelace".repeat(100_000).into()).await;
     let directory = tempfile::tempdir().unwrap();
@@ -19,33 +19,24 @@ async fn files_are_compressed_once_no_node_of_release_0_2_0_can_share_the_place(
     let (key, archive) = (sample_key(), LogArchive::new(&place, "1"));
     let file = archive_log(&group, &archive, index, None).await;
     let content = archive.read(file.clone(), &Keys::default()).await.unwrap();
-    for (feature_level, format, sizes) in [(2, 1, 800_000..900_000), (3, 2, 0..2_000)] {
-        let export = group.export_state(group.view()).unwrap().unwrap();
-        let source = Source {
-            feature_level,
-            ..source(&export)
-        };
-        let reserved = place.reserve(&format!("level-{feature_level}")).await.unwrap();
-        let mut writer = Writer::begin(&reserved, source, Some(&key));
-        let manifest = writer.write(chunks(export)).await.unwrap();
-        assert_eq!(manifest.format, format);
-        assert!(sizes.contains(&manifest.bytes()), "{}", manifest.bytes());
-        assert_eq!(manifest.shards[0].files[0].nonce.is_some(), format == 2);
-        restore_bytes(&place, &manifest, Some(&key)).await.unwrap();
 
-        let format = Format::for_feature_level(feature_level);
-        archive.write(&file, &content, format, Some(&key)).await.unwrap();
-        let stored = fs::metadata(directory.path().join("log-1").join(file.name())).unwrap();
-        assert!(sizes.contains(&stored.len()), "{}", stored.len());
-        assert_eq!(
-            archive.read(file.clone(), &key.clone().into()).await.unwrap(),
-            content
-        );
-    }
+    let export = group.export_state(group.view()).unwrap().unwrap();
+    let reserved = place.reserve("monday").await.unwrap();
+    let mut writer = Writer::begin(&reserved, source(&export), Some(&key));
+    let manifest = writer.write(chunks(export)).await.unwrap();
+    assert_eq!(manifest.format, 2);
+    assert!(manifest.bytes() < 2_000, "{}", manifest.bytes());
+    assert!(manifest.shards[0].files[0].nonce.is_some());
+    restore_bytes(&place, &manifest, Some(&key)).await.unwrap();
 
-    let path = directory.path().join("level-3/manifest.json");
+    archive.write(&file, &content, Some(&key)).await.unwrap();
+    let stored = fs::metadata(directory.path().join("log-1").join(file.name())).unwrap();
+    assert!(stored.len() < 2_000, "{}", stored.len());
+    assert_eq!(archive.read(file, &key.into()).await.unwrap(), content);
+
+    let path = directory.path().join("monday/manifest.json");
     fs::write(path, r#"{"format": 3, "shards": "may be anything"}"#).unwrap();
-    let newer = place.manifest("level-3").await.unwrap_err();
+    let newer = place.manifest("monday").await.unwrap_err();
     assert!(newer.to_string().contains("use a newer release"), "{newer}");
     group.shutdown().await;
 }

@@ -16,8 +16,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use holdfast_backup::{
-    BackupError, Format, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupData, Place,
-    Progress, Reservation, Source, Writer, delete_expired, scheduled_backup_name, time_text,
+    BackupError, Key, Keys, LogArchive, LogContent, LogFile, Manifest, OldestBackupData, Place, Progress,
+    Reservation, Source, Writer, delete_expired, scheduled_backup_name, time_text,
 };
 use holdfast_consensus::{
     ConsensusConfig, EncodedCommand, FatalSink, Group, LogWriter, PeerAddresses, PointInTime, ReplayOutcome,
@@ -322,10 +322,7 @@ async fn archive_log(group: &Group, archive: &LogArchive, first: u64, key: Optio
         state_digest: Some(state.digest),
         entries: part.stored().collect(),
     };
-    archive
-        .write(&file, &content, Format::Compressed, key)
-        .await
-        .unwrap();
+    archive.write(&file, &content, key).await.unwrap();
     assert_eq!(archive.read(file.clone(), &keys(key)).await.unwrap(), content);
     file
 }
@@ -472,7 +469,7 @@ async fn a_folder_that_is_gone_is_not_created_again() {
     let archive = LogArchive::new(&place, "1");
     fs::rename(&path, &away).unwrap();
     let refused = archive
-        .write(&log_file(1, 0), &no_entries(), Format::Compressed, None)
+        .write(&log_file(1, 0), &no_entries(), None)
         .await
         .unwrap_err();
     assert!(refused.to_string().contains("the folder is gone"), "{refused}");
@@ -480,10 +477,7 @@ async fn a_folder_that_is_gone_is_not_created_again() {
     assert!(place.list().await.is_err(), "it would seem to be empty");
     assert!(!path.exists());
     fs::rename(&away, &path).unwrap();
-    archive
-        .write(&log_file(1, 0), &no_entries(), Format::Compressed, None)
-        .await
-        .unwrap();
+    archive.write(&log_file(1, 0), &no_entries(), None).await.unwrap();
 }
 
 #[tokio::test]
@@ -492,10 +486,7 @@ async fn the_end_of_the_archive_is_found_however_far_the_node_is() {
     let archive = LogArchive::new(&Place::open(directory.path().to_str().unwrap()).unwrap(), "1");
     let files = [1, 5_000_000].map(|index| log_file(index, 0));
     for file in &files {
-        archive
-            .write(file, &no_entries(), Format::Compressed, None)
-            .await
-            .unwrap();
+        archive.write(file, &no_entries(), None).await.unwrap();
     }
     for applied in [0, 1_000_000, 5_000_010, 90_000_000] {
         let newest = archive.newest(None, applied).await.unwrap();
@@ -541,10 +532,7 @@ async fn a_backup_that_cannot_be_read_keeps_its_log_and_is_reported_once_it_has_
         // A writer that was killed leaves such a partial file.
         fs::write(path(number).join("rows-00000#1"), "personal data").unwrap();
         let file = log_file(number + 5, day(number + 5).0);
-        archive
-            .write(&file, &no_entries(), Format::Compressed, None)
-            .await
-            .unwrap();
+        archive.write(&file, &no_entries(), None).await.unwrap();
     }
     fs::write(path(10).join("manifest.json"), "{").unwrap();
 

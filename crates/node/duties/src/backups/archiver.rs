@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_backup::{BackupError, Format, Keys, LogArchive, LogContent, LogFile, Place, RateLimiter};
+use holdfast_backup::{BackupError, Keys, LogArchive, LogContent, LogFile, Place, RateLimiter};
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
 use holdfast_node_base::budget::Priority;
@@ -420,8 +420,7 @@ impl<'c> Archiver<'c> {
             entries: part.stored().collect(),
         };
         let key = current_key(self.section)?;
-        let format = Format::for_feature_level(self.backups.shard.group.state().feature_level);
-        self.archive.write(&file, &content, format, key.as_ref()).await?;
+        self.archive.write(&file, &content, key.as_ref()).await?;
         self.end = Some(file);
         self.is_mine = true;
         (self.stalled, self.stalled_updated) = (Duration::ZERO, Some(Instant::now()));

@@ -306,7 +306,7 @@ impl<'p> Schedule<'p> {
 #[cfg(test)]
 #[cfg(not(madsim))]
 mod tests {
-    use holdfast_backup::{Format, Kind, LogContent, LogFile, ShardCopy};
+    use holdfast_backup::{Kind, LogContent, LogFile, ShardCopy};
 
     use super::*;
 
@@ -391,10 +391,7 @@ mod tests {
             time: NOW,
         };
         let archive = LogArchive::new(place, "1");
-        archive
-            .write(&file, &content, Format::Compressed, Some(key))
-            .await
-            .unwrap();
+        archive.write(&file, &content, Some(key)).await.unwrap();
         file
     }
 
