@@ -405,12 +405,22 @@ async fn an_encrypted_backup_in_a_bucket_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_backups_is_skipped() {
+async fn an_unavailable_node_is_skipped_and_an_old_server_is_named() {
     let cluster = Cluster::single().await;
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().to_str().unwrap();
-    let nodes = format!("{},{}", node::start(0), cluster.admin_address(1));
-    let created = backup(&cluster, &["create", place, "--admin-endpoints", &nodes]).await;
+    let create = async |refusal| {
+        let nodes = format!("{},{}", node::start(0, refusal), cluster.admin_address(1));
+        backup(&cluster, &["create", place, "--admin-endpoints", &nodes]).await
+    };
+    let refused = create(tonic::Code::Unimplemented).await;
+    assert_ne!(refused.code, Some(0));
+    assert!(
+        refused.stderr.contains("upgrade the servers first"),
+        "{}",
+        refused.stderr
+    );
+    let created = create(tonic::Code::Unavailable).await;
     assert_eq!(created.json()["backup"]["node_id"], 1);
 }
 
@@ -418,7 +428,8 @@ async fn a_node_without_backups_is_skipped() {
 async fn an_interrupted_backup_is_repeated_without_permission_to_delete() {
     let cluster = Cluster::single().await;
     let bucket = Bucket::start().await;
-    let nodes = format!("{},{}", node::start(1), cluster.admin_address(1));
+    let failing = node::start(1, tonic::Code::Unavailable);
+    let nodes = format!("{failing},{}", cluster.admin_address(1));
     let create = ["create", "s3://backups", "--admin-endpoints", &nodes];
     let created = backup_in(&bucket, &cluster, &create).await;
     assert_eq!(created.json()["backup"]["node_id"], 1);

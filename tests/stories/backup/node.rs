@@ -9,20 +9,22 @@ use holdfast_wire::v1::cluster_service_server::{ClusterService, ClusterServiceSe
 use holdfast_wire::v1::export_state_response::Payload;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 struct Node {
     /// How many more exports it begins, and then breaks off.
     interruptions: Mutex<u32>,
+    refusal: Code,
 }
 
-/// Starts a node that breaks off this many exports of its state. Then it does not know the method,
-/// as a node of release 0.1.0. Returns its admin address.
-pub(super) fn start(interruptions: u32) -> String {
+/// Starts a node that breaks off this many exports of its state. Then it refuses exports with the
+/// code `refusal`. Returns its admin address.
+pub(super) fn start(interruptions: u32, refusal: Code) -> String {
     let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = incoming.local_addr().unwrap().to_string();
     let node = Node {
         interruptions: Mutex::new(interruptions),
+        refusal,
     };
     tokio::spawn(
         Server::builder()
@@ -65,7 +67,7 @@ impl ClusterService for Node {
     ) -> Result<Response<Self::ExportStateStream>, Status> {
         let mut interruptions = self.interruptions.lock().unwrap();
         let Some(left) = interruptions.checked_sub(1) else {
-            return unknown();
+            return Err(Status::new(self.refusal, ""));
         };
         *interruptions = left;
         let header = v1::StateHeader {

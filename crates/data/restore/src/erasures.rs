@@ -31,7 +31,7 @@ use holdfast_storage::schema::ledger::{self, Stages};
 use holdfast_storage::schema::{self, RowView, audit, due};
 use holdfast_types::{
     AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Bucket, Deletion,
-    Erasure, Feature, Millis, Realm, RealmNumber,
+    Erasure, Millis, Realm, RealmNumber,
 };
 
 pub(crate) use self::exemptions::{ErasureStatesBeforeSparing, Exemption};
@@ -145,31 +145,22 @@ impl ErasureReplay<'_> {
         account: &AccountId,
         change: ChangesToReapply,
     ) -> Result<(), BackupError> {
-        let protected = async {
-            if !state.state().has(Feature::Lifecycle) {
-                let level = Feature::Lifecycle.level();
-                state.apply(Body::RaiseFeatureLevel { level }, Millis(0)).await?;
-            }
-            let edit = Edit::Reinstate(account.clone(), change);
-            RealmWriter::new(self, state, realm)
-                .apply_edit(edit, Millis(0), &mut ReappliedErasures::default())
-                .await
-        };
+        let edit = Edit::Reinstate(account.clone(), change);
+        let protected = RealmWriter::new(self, state, realm)
+            .apply_edit(edit, Millis(0), &mut ReappliedErasures::default())
+            .await;
         let failed = |error| {
             BackupError::Erasures(format!(
                 "a later restriction or revocation cannot be re-applied: {error}"
             ))
         };
-        protected.await.map_err(failed)
+        protected.map_err(failed)
     }
 
     async fn apply_erasures(&self, state: &mut AmendableState) -> Result<ReappliedErasures, ReplayFailure> {
         self.undo_unconfirmed_clock_jump(state).await?;
         let (then, mut repeated) = (state.state().stamp.millis(), ReappliedErasures::default());
         let fork = (self.cluster_id.to_owned(), ledger::last(&*state.view())?);
-        if let Some(level) = self.required_cluster_feature().map(Feature::level) {
-            state.apply(Body::RaiseFeatureLevel { level }, then).await?;
-        }
         let (all, mut edits) = (unpurged_realms(&*state.view())?, Vec::new());
         // Undo the merges first. The other edits advance the log clock, possibly past the deadline
         // for undoing a merge.
@@ -228,23 +219,6 @@ impl ErasureReplay<'_> {
         state.apply(Body::Mutate(stages.mutation()), then).await?;
         self.write_decisions_to_audit_log(state).await?;
         Ok(repeated)
-    }
-
-    /// The newest cluster feature that re-applying the erasures needs. The cluster that wrote a
-    /// ledger entry already had the feature for it.
-    fn required_cluster_feature(&self) -> Option<Feature> {
-        let of_entries = self.later.entries.iter().map(|entry| match entry.erasure {
-            Erasure::Deleted { .. }
-            | Erasure::Undeleted(_)
-            | Erasure::Held { .. }
-            | Erasure::Lifted { .. }
-            | Erasure::Spared(_) => Feature::RequestsInLedger,
-            _ => Feature::Erasures,
-        });
-        let has_decisions = self.pause_ms > 0 || !self.spared.is_empty() || !self.exemptions.is_empty();
-        of_entries
-            .chain(has_decisions.then_some(Feature::RequestsInLedger))
-            .max()
     }
 
     /// The edits that give a realm and its accounts their final states, each with its time.
@@ -360,9 +334,6 @@ impl ErasureReplay<'_> {
 
     /// Records the operator's decisions.
     async fn write_decisions_to_audit_log(&self, state: &mut AmendableState) -> Result<(), ReplayFailure> {
-        if !state.state().has(Feature::AuditLog) {
-            return Ok(());
-        }
         let entry = |request: String, account: &str| AuditEntry {
             time: self.now,
             request,

@@ -302,7 +302,8 @@ fn is_unread_entry(index: u64, term: u64, last: LogPosition) -> bool {
 /// Why the row that a command's precondition (guard) checks cannot be read.
 #[derive(Debug, thiserror::Error)]
 enum GuardReadError {
-    #[error("it has the form of release 0.1.0")]
+    /// Only entries of feature level 1 have guards on rows outside the meta family.
+    #[error("it is in the oldest form, which depends on the rows of accounts")]
     NotKept,
     #[error(transparent)]
     Engine(EngineError),

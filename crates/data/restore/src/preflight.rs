@@ -84,8 +84,7 @@ impl<'o> Preflight<'o> {
         }
         if let (Origin::Backup(chosen), Some(reach)) = (&preflight.origin, &reach) {
             match require_no_later_activity(&preflight.kin, chosen, reach).await {
-                // Scripts for earlier releases pass neither `--replace` nor `--copy`, and must keep
-                // working.
+                // A restore without `--replace` or `--copy` replaces no cluster, so it only warns.
                 Err(BackupError::Refused(one)) if options.purpose.is_none() => {
                     host.note(format!("warning: {}", one.why))
                 }

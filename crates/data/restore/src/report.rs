@@ -39,9 +39,6 @@ pub struct EndedSessions {
     /// For each realm, the collections in which sessions were ended, and those in which they were
     /// not.
     pub realms: Vec<(RealmId, SessionStampScope)>,
-    /// Whether the state's feature level rules out nodes of earlier releases, which would still
-    /// accept the invalidated one-time codes.
-    pub is_upgraded: bool,
 }
 
 /// What a restore has done about later erasures.

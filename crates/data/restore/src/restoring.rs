@@ -17,10 +17,10 @@ use holdfast_backup::{
     AvailableState, BackupError, ChosenBackup, Fence, LaterErasures, Provenance, RefusalKind,
 };
 use holdfast_consensus::{AmendableState, LogPosition, RestoredBackupState, bootstrap_from_survivor};
-use holdfast_machine::State;
+use holdfast_machine::{Body, State};
 use holdfast_markers::{planted, reached};
 use holdfast_storage::engine::Engine;
-use holdfast_types::Feature;
+use holdfast_types::{LEVEL_MIN, Millis};
 use serde_json::json;
 
 use crate::erasures::{ErasureReplay, Exemption};
@@ -32,6 +32,10 @@ use crate::report::{ErasureReport, Report};
 use crate::root_key::DataKeys;
 use crate::sessions;
 use crate::support::{SHARD, local_error};
+
+/// From this feature level on, a cluster's ledger also records deletion requests, their undoing and
+/// legal holds. It describes stored ledgers, so it stays when the floor rises.
+const LEVEL_WITH_REQUESTS_IN_LEDGER: u32 = 4;
 
 /// A restore that has passed all checks that are possible before the copy.
 pub struct Restore<'o> {
@@ -327,6 +331,7 @@ impl Restore<'_> {
                 .await
                 .map_err(local_error)?,
         };
+        raise_to_floor(&mut state).await?;
         let secrets_given_up = pending
             .secrets
             .apply(&mut state, &pending.later, options, host)
@@ -365,7 +370,7 @@ impl Restore<'_> {
                     .unwrap_or_default()
                     .max(log_time),
                 has_ledger: pending.later.known_until.is_some(),
-                has_requests: copied.state.has(Feature::RequestsInLedger),
+                has_requests: copied.state.feature_level >= LEVEL_WITH_REQUESTS_IN_LEDGER,
                 repeated,
                 paused_until: (options.pause_ms > 0).then(|| now.plus(options.pause_ms)),
                 secrets_given_up,
@@ -379,4 +384,18 @@ impl Restore<'_> {
             descent,
         })
     }
+}
+
+/// Raises a state below [`LEVEL_MIN`] to that level, because the account rules write rows of it.
+/// The raise changes the digest, so call it only once the state is proven and archived.
+///
+/// It migrates no data. The new cluster runs the backfills, so no amendment may assume that a
+/// passkey has a claim, that a realm's usage is known, or that a secret is sealed.
+async fn raise_to_floor(state: &mut AmendableState) -> Result<(), BackupError> {
+    if state.state().feature_level >= LEVEL_MIN {
+        return Ok(());
+    }
+    // The time 0 leaves the log clock where it is.
+    let raised = state.apply(Body::RaiseFeatureLevel { level: LEVEL_MIN }, Millis(0));
+    raised.await.map_err(local_error)
 }

@@ -6,7 +6,7 @@ use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_markers::planted;
 use holdfast_storage::schema::realm;
-use holdfast_types::{Feature, Millis, SessionStampScope};
+use holdfast_types::{Millis, SessionStampScope};
 
 use crate::report::EndedSessions;
 use crate::support::local_error;
@@ -15,18 +15,15 @@ use crate::support::local_error;
 /// of accounts.
 pub(crate) async fn end_sessions_and_codes(state: &mut AmendableState) -> Result<EndedSessions, BackupError> {
     let all: Vec<_> = realm::all(&*state.view()).collect::<Result<_, _>>()?;
-    let mut ended = EndedSessions {
-        realms: Vec::new(),
-        is_upgraded: state.state().has(Feature::CodeGenerations),
-    };
+    let mut ended = EndedSessions { realms: Vec::new() };
     // Nothing may be written to a realm once its purge has begun.
     for one in all
         .iter()
         .filter(|one| one.value.deletion.is_none_or(|deletion| !deletion.purged))
     {
         // Derive the new generation of one-time codes from the log timestamp. A plain counter could
-        // repeat a value, because a node of release 0.6.0 drops this field when it rewrites the
-        // realm's row.
+        // repeat a value, because the stored row lacks this field if release 0.6.0 was the last to
+        // write it.
         let generation = match planted!("restore-keeps-codes") {
             true => one.value.code_generation,
             false => state.state().stamp.0.max(one.value.code_generation + 1),

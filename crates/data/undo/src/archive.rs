@@ -17,13 +17,16 @@ use holdfast_keys::RootKeys;
 use holdfast_machine::{ApplyError, SequencedRow, State, Tables, apply, layout};
 use holdfast_storage::engine::{Row, View};
 use holdfast_storage::schema::ledger;
-use holdfast_types::{ConsistencyToken, Corrections, Family, Feature, Millis, RealmNumber, ShardId};
+use holdfast_types::{ConsistencyToken, Corrections, Family, Millis, RealmNumber, ShardId};
 use tokio::time::{Instant, sleep};
 
 use crate::{Cluster, Error};
 
 /// How often the end of the archived log is polled.
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// From this feature level on, credentials, restrictions and imports have etags, and change events
+/// name their import. It describes archived logs, so it stays when the floor rises.
+const LEVEL_WITH_UNDO: u32 = 4;
 
 /// The backup location, and the keys that decrypt its contents.
 pub struct Backups {
@@ -145,13 +148,14 @@ impl Archive {
         Ok((tables.meta, state))
     }
 
-    /// Fails if the cluster's feature level is too low for an undo, so that nodes may ignore its
-    /// etags, or if the erasure ledger is incomplete.
+    /// Fails if the archived log ends at a feature level that is too low for an undo, or if the
+    /// erasure ledger is incomplete.
     pub(crate) async fn check_preconditions(&self, meta: &Rows, state: &State) -> Result<(), Error> {
-        if !state.has(Feature::Undo) {
-            return Err(Error::NotCovered(
-                "the upgrade to release 0.4.0 must be final first".into(),
-            ));
+        if state.feature_level < LEVEL_WITH_UNDO {
+            return Err(Error::NotCovered(format!(
+                "the archived log ends at feature level {}, which is too old for an undo; upgrade the servers first",
+                state.feature_level
+            )));
         }
         let kept = Ledger::new(&self.backups.place, &self.manifest.cluster_id);
         match kept
@@ -299,8 +303,9 @@ impl Tables for WrittenRows {
     fn get(&self, family: Family, key: &[u8]) -> Result<Option<Bytes>, Error> {
         match family {
             Family::Meta => Ok(self.meta.get(family, key)?),
+            // Only entries of feature level 1 have guards on other rows.
             _ => Err(Error::NotCovered(
-                "only a restore can read the log of release 0.1.0".into(),
+                "the archived log has entries in the oldest form, which only a restore can read".into(),
             )),
         }
     }

@@ -158,9 +158,8 @@ pub(crate) async fn end_sessions(writer: &Writer, edit: &mut Edit) -> Result<(),
         context: writer.context.clone(),
         ..Default::default()
     };
-    // These errors mean that there are no sessions to end: the account is purged or merged, or the
-    // cluster is older than release 0.6.0.
-    let has_none = ["ACCOUNT_PURGED", "STATE_FORBIDS", "UPGRADE_UNFINISHED"];
+    // These errors mean that there are no sessions to end: the account is purged or merged.
+    let has_none = ["ACCOUNT_PURGED", "STATE_FORBIDS"];
     match Box::pin(cluster.client.end_sessions(request, &cluster.call)).await {
         Err(error) if has_none.contains(&error.reason.as_str()) => edit.ends_sessions = false,
         ended => drop(ended?),

@@ -90,7 +90,7 @@ pub(super) fn render_archive_completeness(report: &Report, directory: &Path, now
 /// Reports whether the restore has ended sessions and one-time codes, and in which collections of
 /// each realm.
 fn render_ended_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
-    let Some(EndedSessions { realms, is_upgraded }) = ended else {
+    let Some(EndedSessions { realms }) = ended else {
         let text = "sessions go on, also those that were logged out or ended after the restored time; one-time \
                     codes that were used since work again";
         return (Value::Null, text.to_owned());
@@ -117,13 +117,6 @@ fn render_ended_sessions(ended: Option<&EndedSessions>) -> (Value, String) {
          reset a password must be sent again; codes that are kept as items survive, also used ones"
             .to_owned(),
     );
-    if !is_upgraded {
-        lines.push(
-            "the upgrade of this state to 0.7.0 is not final: run no node of an earlier release, which would accept \
-             the ended codes"
-                .to_owned(),
-        );
-    }
     (document, lines.join("\n"))
 }
 
@@ -233,7 +226,7 @@ fn render_erasures(erased: &ErasureReport) -> (Value, String) {
         );
     } else if !erased.has_requests {
         note!(
-            "warning: the ledger has requests for deletion, their undoing and legal holds only since the upgrade to 0.4.0 was final; earlier ones after the restored time may be lost"
+            "warning: at the restored time, the ledger did not yet record requests for deletion, their undoing and legal holds; those between then and the cluster's next upgrade may be lost"
         );
     }
     let document = json!({

@@ -127,19 +127,10 @@ impl SourceNodes<'_> {
                 Ok(export) => return self.to_state_stream(export, address),
                 Err(error) => error,
             };
-            let is_old = error.code == tonic::Code::Unimplemented;
-            if !is_old && !error.is_retryable() {
+            if !error.is_retryable() {
                 return Err(nodes::node_call_error(error, &address));
             }
-            // If several nodes fail, prefer a transient failure to a permanent one, so that the
-            // user learns that a retry can help.
-            if failed.as_ref().is_none_or(|earlier| earlier.exit == Exit::Usage) {
-                failed = Some(if is_old {
-                    Failure::usage(format!("the node at {address} runs a release without backups"))
-                } else {
-                    nodes::node_call_error(error, &address)
-                });
-            }
+            failed.get_or_insert_with(|| nodes::node_call_error(error, &address));
         }
         Err(failed.unwrap_or_else(|| {
             Failure::new(Exit::Unavailable, "no node responds and serves")

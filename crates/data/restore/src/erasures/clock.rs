@@ -2,9 +2,8 @@
 
 use holdfast_accounts::limits::CLOCK_SKEW_MS_MAX;
 use holdfast_consensus::AmendableState;
-use holdfast_machine::Body;
 use holdfast_storage::schema::{self, Record, clock::Clock};
-use holdfast_types::{Correction, Feature, Millis, Stamp};
+use holdfast_types::{Correction, Millis, Stamp};
 
 use super::{ErasureReplay, ReplayFailure};
 
@@ -73,8 +72,7 @@ async fn set_clock(
     record: Record<Clock>,
     correction: Correction,
 ) -> Result<(), ReplayFailure> {
-    let (time, level) = (correction.next.millis(), Feature::ClockCorrection.level());
-    state.apply(Body::RaiseFeatureLevel { level }, time).await?;
+    let time = correction.next.millis();
     let body = record.set_clock(correction, Millis(u64::MAX));
     Ok(state.apply(body, time).await?)
 }

@@ -10,7 +10,7 @@ use holdfast_machine::{Body, Mutation};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{audit, give_up, keys, realm};
 use holdfast_types::{
-    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Erasure, Feature, Millis,
+    AccountId, Actor, AuditEntry, AuditGroup, AuditKind, AuditPosition, AuditedCall, Erasure, Millis,
 };
 
 /// The keys that replace the lost ones.
@@ -108,9 +108,6 @@ fn replace_keys(
         }],
     };
     stored.value.give_up(&new.receipt_key, new.wrapped.clone(), now);
-    if !state.state().has(Feature::KeyReplacement) {
-        stored.value.earlier_verifier_keys.clear();
-    }
     let mut mutation = stored.mutation();
     let records = audit::encode(place.time, place.kind, &[group]);
     mutation.writes.push(audit::append(&*view, place, &records)?);
