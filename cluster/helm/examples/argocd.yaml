@@ -12,7 +12,7 @@ spec:
   destination: { server: https://kubernetes.default.svc, namespace: accounts }
   sources:
     - repoURL: https://git.example/holdfast.git
-      targetRevision: v0.7.0
+      targetRevision: v0.8.0
       path: cluster/helm/holdfast
       helm:
         valueFiles: [$settings/values.yaml]

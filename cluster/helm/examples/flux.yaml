@@ -4,7 +4,7 @@ kind: GitRepository
 metadata: { name: holdfast, namespace: accounts }
 spec:
   url: https://git.example/holdfast.git
-  ref: { tag: v0.7.0 }
+  ref: { tag: v0.8.0 }
   interval: 10m
 ---
 apiVersion: helm.toolkit.fluxcd.io/v2

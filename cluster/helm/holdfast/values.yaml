@@ -20,6 +20,7 @@ rollout:
   wait: 10m
 
 # Stops all nodes, and keeps their volumes. `restore`, `recover` and `load` keep them stopped, too.
+# It is also the full stop that a cluster older than the previous release needs for its upgrade.
 stopped: false
 # A job that runs `holdfast backup restore` on the volume of one node.
 restore: {}

@@ -8,16 +8,6 @@ old_directories() {
     done
 }
 
-require_recent_image() {
-    case $("$0" --version) in
-    holdfast\ 0.[1-6].*)
-        printf '%s\n' "Nothing was restored, because images before 0.7.0 cannot check the log archive." \
-            "Use a later image, or set restore.acceptDataLoss to restore without the check." >&2
-        exit 4
-        ;;
-    esac
-}
-
 # Exit code 3 means that the cluster has never archived its log, so no archive can be completed.
 is_complete() {
     status=0
@@ -41,7 +31,6 @@ archive_volume() {
 
 # Takes how many seconds the jobs on the other volumes get: 0 if there are no such volumes.
 require_complete_archive() {
-    require_recent_image
     deadline=$(($(date +%s) + $1))
     archived=
     while :; do

@@ -15,7 +15,7 @@ adds its id and its host through the environment.
 {{- end -}}
 {{- $own := dict
   "node" (dict "data_dir" $layout.dataDir "zone" $group.zone "region" $layout.region "read_replica" (eq $group.role "replica"))
-  "cluster" (dict "id" $values.clusterId "join" $join)
+  "cluster" (dict "id" $values.clusterId "join" $join "found" "on-command")
   "listen" (dict "client" "0.0.0.0:7100" "admin" "0.0.0.0:7200" "peer" "0.0.0.0:7300" "metrics" "0.0.0.0:7400")
   "tls" (dict "cert" "/etc/holdfast/tls.crt" "key" "/etc/holdfast/tls.key" "ca" "/etc/holdfast/ca.crt")
   "automation" (dict "voters" (len $layout.voters) "leader_zones" $values.leaderZones "rebuild_empty" $values.rebuildEmpty)
@@ -36,7 +36,7 @@ adds its id and its host through the environment.
 {{- range $section, $settings := $values.config -}}
   {{- range $name, $_ := $settings -}}
     {{- $setting := printf "%s.%s" $section $name -}}
-    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members" "cluster.found" "tls.issuers")) -}}
+    {{- if or (hasKey (get $own $section | default dict) $name) (has $setting (list "node.id" "node.host" "cluster.initial_members" "tls.issuers")) -}}
       {{- fail (printf "remove config.%s: the chart sets it from its other values" $setting) -}}
     {{- end -}}
   {{- end -}}

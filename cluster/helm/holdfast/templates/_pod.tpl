@@ -88,8 +88,6 @@ envFrom:
   - secretRef: { name: {{ quote . }} }
 {{- end }}
 env:
-  # This is not in node.toml, because pods of release 0.3.0 read that file during an upgrade.
-  - { name: HOLDFAST_CLUSTER__FOUND, value: on-command }
   # For the commands of jobs and of `kubectl exec`.
   - { name: HOLDFAST_ENDPOINTS, value: {{ include "holdfast.endpoints" (list $layout 7100) | quote }} }
   - { name: HOLDFAST_ADMIN_ENDPOINTS, value: {{ include "holdfast.endpoints" (list $layout 7200) | quote }} }

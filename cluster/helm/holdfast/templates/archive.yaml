@@ -9,7 +9,7 @@ A complete archive is left as it is, so that the old cluster can still be starte
 {{- range $node := $archiving.others }}
 {{- if eq $node.region $layout.region }}
 {{- $spec := include "holdfast.job" (list $ $layout (dict
-  "script" (printf "%s\nrequire_recent_image\narchive_volume || is_complete --confirmed" $archiving.script)
+  "script" (printf "%s\narchive_volume || is_complete --confirmed" $archiving.script)
   "args" list
   "retries" 3
   "group" (dig $layout.region "groups" $node.group dict $.Values.regions)
