@@ -35,8 +35,7 @@ const UNSENT_BATCH_NODE_NAME: &str = "the client's queue";
 impl Client {
     /// A clone of this client that has its own batch queues, and batches a call even if no other
     /// call is in progress. An ordinary client sends such a call at once, unbatched. Lists,
-    /// streams, large requests, retries, attempts with a timeout below 20 ms, and calls to nodes
-    /// before release 0.4.0 are never batched.
+    /// streams, large requests, retries, and attempts with a timeout below 20 ms are never batched.
     #[must_use]
     pub fn gathering(&self) -> Client {
         let batcher = Batcher::new(

@@ -16,7 +16,7 @@ use crate::backoff;
 use crate::batching::BatchableCall;
 use crate::config::{CallOptions, ClientConfig};
 use crate::endpoints::{Endpoints, canonical_address};
-use crate::error::{ClientError, Outcome};
+use crate::error::{ClientError, Outcome, SERVER_TOO_OLD};
 use crate::identity::WRONG_CLUSTER_REASON;
 use crate::near::{self, NearbyAttempt, NearbyNodes};
 use crate::retry::{Progress, RetryPolicy, Step};
@@ -311,6 +311,9 @@ pub(crate) fn status_to_error(endpoints: &Endpoints, status: &Status, address: &
     let is_stranger = error.reason == WRONG_CLUSTER_REASON;
     if error.code == Code::Unimplemented || error.message == TLS_NEEDED || is_stranger {
         error.message = format!("{address}: {}", error.message);
+    }
+    if error.code == Code::Unimplemented {
+        error.message = format!("{}. If the port is right, {SERVER_TOO_OLD}", error.message);
     }
     if is_stranger && endpoints.record_wrong_cluster(address) {
         error.code = Code::Unavailable;

@@ -16,7 +16,6 @@ use crate::call::{Call, CallEffect};
 use crate::client::{Client, RESPONSE_BYTES_MAX};
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::import::release_too_old_error;
 use crate::token::TOKEN_EXPIRED_REASON;
 
 /// Maximum time between two messages. An idle stream gets a message every five seconds.
@@ -29,16 +28,6 @@ const TOKEN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 fn change_service(channel: Channel) -> ChangeServiceClient<Channel> {
     ChangeServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
-}
-
-/// Makes the client try another node if this one has no ChangeService, as in release 0.1.0.
-fn retry_if_unimplemented(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::unavailable(
-            "this is not the client port of a node, or the node runs a release without ChangeService",
-        ),
-        _ => status,
-    }
 }
 
 /// Whether the token source returned no token, or an expired one.
@@ -88,8 +77,7 @@ impl Client {
         request.consistency = request.consistency.or_else(|| options.consistency.clone());
         self.new_change_service_call(options)
             .run(request, |channel, request| async move {
-                let response = change_service(channel).list_account_changes(request).await;
-                response.map_err(retry_if_unimplemented)
+                change_service(channel).list_account_changes(request).await
             })
             .await
     }
@@ -122,12 +110,12 @@ impl Watch {
             };
             match message {
                 Ok(Some(message)) => {
-                    // A node of an older release ignores `include_secrets`. Fail, because the
-                    // accounts would seem to have lost their credentials.
+                    // Fail if the node has ignored `include_secrets`, because the accounts would
+                    // seem to have lost their credentials.
                     let is_bare = |one: &v1::AccountChange| one.account.is_some() && one.secrets.is_none();
                     if self.request.include_secrets && message.changes.iter().any(is_bare) {
                         self.stream = None;
-                        return Err(release_too_old_error("the node", "send secrets"));
+                        return Err(ClientError::server_too_old("the changes have no secrets"));
                     }
                     self.request.start = Some(Start::Cursor(message.cursor.clone()));
                     if message.from_leader && self.begin_node_switch_if_allowed() {
@@ -174,8 +162,7 @@ impl Watch {
             .client
             .new_change_service_call(&self.options)
             .open_stream(self.request.clone(), Some, |channel, request| async move {
-                let response = change_service(channel).watch_accounts(request).await;
-                response.map_err(retry_if_unimplemented)
+                change_service(channel).watch_accounts(request).await
             })
             .await?;
         self.first = Some(first);

@@ -224,8 +224,7 @@ impl Endpoints {
         }
         let has_answered = match tokio::time::timeout(PROBE_TIMEOUT, node.list_nodes(request)).await {
             Ok(Ok(_)) => true,
-            // UNIMPLEMENTED counts as an answer, because admin ports and older releases lack
-            // ListNodes.
+            // UNIMPLEMENTED counts as an answer, because admin ports lack ListNodes.
             Ok(Err(status)) => {
                 status.code() == Code::Unimplemented
                     || !matches!(

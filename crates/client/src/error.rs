@@ -13,6 +13,9 @@ use tonic::{Code, Status};
 
 use crate::transport::could_not_connect;
 
+/// What every error about a server of an unsupported release says.
+pub(crate) const SERVER_TOO_OLD: &str = "the server is older than this client; upgrade the servers first";
+
 /// Whether a failed mutation may have been applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
@@ -69,6 +72,13 @@ impl ClientError {
             attempts: 0,
             request_id: None,
         }))
+    }
+
+    /// The error for a response that lacks a field which every supported server sets. `lack` says
+    /// what is missing.
+    pub fn server_too_old(lack: &str) -> Self {
+        let message = format!("{lack}: {SERVER_TOO_OLD}");
+        Self::local(Code::Unimplemented, message, Outcome::NotApplied)
     }
 
     /// Converts a gRPC status. A status without Holdfast's error details leaves the outcome

@@ -11,7 +11,6 @@ use crate::call::CallEffect;
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome};
-use crate::import::release_too_old_error;
 use crate::methods::account_service;
 use crate::stream::next_export_message;
 
@@ -38,7 +37,7 @@ impl Client {
             })
             .await?;
         if needs_secrets && !header.secrets {
-            return Err(release_too_old_error("the node", "export secrets"));
+            return Err(ClientError::server_too_old("the export has no secrets"));
         }
         Ok(Export { header, stream })
     }

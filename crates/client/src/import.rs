@@ -125,12 +125,6 @@ pub struct Import {
 /// One open stream, and the address of its node.
 struct Connection {
     address: String,
-    /// Whether the node stores the credentials of items. Older releases ignore them.
-    stores_credentials: bool,
-    /// Whether the node stores the `secrets` of items.
-    stores_secrets: bool,
-    /// Whether the node honors the `etag` and `remove_attributes` of items.
-    obeys_edits: bool,
     items: mpsc::Sender<v1::ImportAccountsRequest>,
     results: Streaming<v1::ImportAccountsResponse>,
 }
@@ -138,34 +132,12 @@ struct Connection {
 impl Connection {
     /// Queues the items from this position in the window. The queue has space for a whole window.
     /// If it is closed, the stream is broken, and reading the results returns the error.
-    ///
-    /// # Errors
-    /// If an item has credentials, secrets or edits, and the node would ignore them.
-    fn send(&self, window: &PendingItemWindow, from: usize) -> Result<(), ClientError> {
-        if !self.stores_credentials && window.has_credentials(from) {
-            return Err(release_too_old_error(
-                &self.address,
-                "import credentials and would ignore them",
-            ));
-        }
-        if !self.stores_secrets && window.has_secrets(from) {
-            return Err(release_too_old_error(
-                &self.address,
-                "import secrets and would ignore them",
-            ));
-        }
-        if !self.obeys_edits && window.has_etags_or_attribute_removals(from) {
-            return Err(release_too_old_error(
-                &self.address,
-                "compare etags or remove attributes in an import",
-            ));
-        }
+    fn send(&self, window: &PendingItemWindow, from: usize) {
         for batch in window.batches(from) {
             let _ = self.items.try_send(v1::ImportAccountsRequest {
                 payload: Some(Input::Batch(batch)),
             });
         }
-        Ok(())
     }
 }
 
@@ -296,7 +268,7 @@ impl Import {
                 if !self.window.is_empty() {
                     self.waiting_since.get_or_insert_with(Instant::now);
                 }
-                connection.send(&self.window, sent)?;
+                connection.send(&self.window, sent);
                 Ok(None)
             }
             () = tokio::time::sleep(self.options.stall_timeout), if !self.window.is_empty() => {
@@ -384,19 +356,16 @@ impl Import {
                 "the service did not send the header of the import first",
             ));
         };
-        if self.restore && !header.restore {
-            let what = "restore accounts and would undo deletions";
-            return Err(release_too_old_error(&target.address, what));
+        if !(header.credentials && header.secrets && header.edits) {
+            let lack = format!("{} would ignore fields of the items", target.address);
+            return Err(ClientError::server_too_old(&lack));
         }
         let connection = Connection {
             address: target.address,
-            stores_credentials: header.credentials,
-            stores_secrets: header.secrets,
-            obeys_edits: header.edits,
             items,
             results,
         };
-        connection.send(&self.window, 0)?;
+        connection.send(&self.window, 0);
         self.connection = Some(connection);
         if self.window.is_empty() {
             self.waiting_since = None;
@@ -547,12 +516,6 @@ fn is_permanent_error(error: &ClientError) -> bool {
             | Code::Unauthenticated
     );
     refuses && error.retry_after.is_none()
-}
-
-/// The error for a node whose release cannot do `what`.
-pub(crate) fn release_too_old_error(address: &str, what: &str) -> ClientError {
-    let message = format!("{address} runs a release that cannot {what}; upgrade all nodes first");
-    ClientError::local(Code::Unimplemented, message, Outcome::NotApplied)
 }
 
 fn unavailable_error(message: &str) -> ClientError {

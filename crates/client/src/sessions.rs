@@ -13,13 +13,10 @@ use tonic::Code;
 
 use crate::client::Client;
 use crate::config::CallOptions;
-use crate::error::{ClientError, Outcome};
+use crate::error::{ClientError, Outcome, SERVER_TOO_OLD};
 
 /// How long a check waits for the write that slides the session's expiry.
 const SESSION_EXTENSION_WAIT_MAX: Duration = Duration::from_secs(1);
-/// How many times per session lifetime the client itself extends an active session. This is the
-/// fallback for nodes of release 0.6.0, which have no sliding expiry.
-const EXTENSIONS_PER_LIFETIME: u32 = 10;
 
 /// The sessions in one collection that is declared with `sessions`. Cheap to clone.
 #[derive(Clone)]
@@ -91,8 +88,8 @@ impl Sessions {
         login: v1::CompleteLoginRequest,
     ) -> Result<SessionToken, ClientError> {
         if record.session_stamp.is_empty() {
-            return Err(precondition_error(
-                "the login record has no session stamp; finish the upgrade of the cluster",
+            return Err(ClientError::server_too_old(
+                "the login record has no session stamp",
             ));
         }
         let token = new_token()?;
@@ -139,6 +136,10 @@ impl Sessions {
         if !checked.is_session {
             return Err(self.not_session_collection_error());
         }
+        // Such a server would also ignore the `kept_session` of a later request.
+        if !checked.item.as_ref().is_some_and(has_session_id) {
+            return Err(ClientError::server_too_old("the session has no ID"));
+        }
         if let Some(item) = checked.item.as_mut().filter(|_| self.slides) {
             match Box::pin(self.slide_expiry(item, checked.check_time)).await {
                 Ok(end) => item.expire_time = end.or(item.expire_time),
@@ -154,47 +155,26 @@ impl Sessions {
     /// one.
     async fn slide_expiry(
         &self,
-        item: &mut v1::Item,
+        item: &v1::Item,
         check_time: Option<Timestamp>,
     ) -> Result<Option<Timestamp>, ClientError> {
+        let slide_time = item.session.as_ref().and_then(|session| session.slide_time);
+        if to_system_time(check_time) < to_system_time(slide_time) {
+            return Ok(None);
+        }
         let options = CallOptions {
             deadline: Some(self.options.deadline.map_or(SESSION_EXTENSION_WAIT_MAX, |own| {
                 own.min(SESSION_EXTENSION_WAIT_MAX)
             })),
             ..self.options.clone()
         };
-        if let Some(session) = &item.session {
-            if to_system_time(check_time) < to_system_time(session.slide_time) {
-                return Ok(None);
-            }
-            let request = v1::SlideSessionRequest {
-                name: item.name.clone(),
-                etag: item.etag.clone(),
-                check_time,
-                ..Default::default()
-            };
-            match self.client.slide_session(request, &options).await {
-                Err(error) if error.code == Code::Unimplemented => {}
-                slid => return Ok(slid?.expire_time),
-            }
-        }
-        // Fall back to UpdateItem, because the node or its leader still runs release 0.6.0.
-        let written = to_system_time(item.update_time);
-        let ttl = to_system_time(item.expire_time)
-            .duration_since(written)
-            .unwrap_or_default();
-        if SystemTime::now() < written + ttl / EXTENSIONS_PER_LIFETIME {
-            return Ok(None);
-        }
-        let request = v1::UpdateItemRequest {
+        let request = v1::SlideSessionRequest {
             name: item.name.clone(),
             etag: item.etag.clone(),
-            ttl: ttl.try_into().ok(),
+            check_time,
             ..Default::default()
         };
-        let updated = self.client.update_item(request, &options).await?;
-        item.etag = updated.etag;
-        Ok(updated.expire_time)
+        Ok(self.client.slide_session(request, &options).await?.expire_time)
     }
 
     /// Gives a session a new token, and optionally a new value. The old token becomes invalid.
@@ -249,10 +229,7 @@ impl Sessions {
             request.page_token = page.next_page_token;
         }
         if !all.iter().all(has_session_id) {
-            return Err(precondition_error(format!(
-                "the collection {:?} is not declared with --sessions, or the upgrade to 0.7.0 is not final",
-                self.collection
-            )));
+            return Err(self.not_session_collection_error());
         }
         all.sort_by_key(|item| {
             item.session
@@ -285,10 +262,6 @@ impl Sessions {
         let Some(checked) = self.check(token, &[]).await? else {
             return Ok(false);
         };
-        // A node of release 0.6.0 would ignore `kept_session`, and end this session too.
-        if !checked.item.as_ref().is_some_and(has_session_id) {
-            return Err(precondition_error("the upgrade to 0.7.0 is not final"));
-        }
         let request = v1::EndSessionsRequest {
             name: format!("{}/accounts/{}", self.parent, checked.account_id),
             kept_session: Some(self.kept(token)),
@@ -341,28 +314,17 @@ impl Sessions {
     /// then fails unless the session is still valid, and does not end the session.
     ///
     /// # Errors
-    /// ITEM_NOT_FOUND if the session has ended, UPGRADE_UNFINISHED until the upgrade to 0.7.0 is
-    /// final, and those of [`Sessions::check`].
+    /// ITEM_NOT_FOUND if the session has ended, and those of [`Sessions::check`].
     pub async fn required(&self, token: &str) -> Result<v1::KeptSession, ClientError> {
-        let (code, reason, why) = match self.check(token, &[]).await? {
-            Some(checked) if checked.item.as_ref().is_some_and(has_session_id) => {
-                return Ok(v1::KeptSession {
-                    required: true,
-                    ..self.kept(token)
-                });
-            }
-            // The session has no ID, so the node runs release 0.6.0, which would ignore
-            // `KeptSession.required`.
-            Some(_) => (
-                Code::FailedPrecondition,
-                "UPGRADE_UNFINISHED",
-                "the upgrade to 0.7.0 is not final",
-            ),
-            None => (Code::NotFound, "ITEM_NOT_FOUND", "the session has ended"),
-        };
-        let mut error = ClientError::local(code, why, Outcome::NotApplied);
-        error.reason = reason.into();
-        Err(error)
+        if self.check(token, &[]).await?.is_none() {
+            let mut error = ClientError::local(Code::NotFound, "the session has ended", Outcome::NotApplied);
+            error.reason = "ITEM_NOT_FOUND".into();
+            return Err(error);
+        }
+        Ok(v1::KeptSession {
+            required: true,
+            ..self.kept(token)
+        })
     }
 
     /// Builds the `kept_session` field of a credential change: the session that the change does not
@@ -393,7 +355,7 @@ impl Sessions {
 
     fn not_session_collection_error(&self) -> ClientError {
         precondition_error(format!(
-            "the collection {:?} is not declared with --sessions",
+            "the collection {:?} is not declared with --sessions. If it is, {SERVER_TOO_OLD}",
             self.collection
         ))
     }

@@ -142,15 +142,14 @@ async fn a_broken_stream_continues_after_its_last_message() {
 }
 
 #[tokio::test]
-async fn a_stream_leaves_the_leader_and_nodes_without_the_service() {
+async fn a_stream_leaves_the_leader() {
     let open = |cursor| Script {
         cursors: vec![cursor],
         end: None,
     };
     let leader = ScriptedServer::start(true, [open("a")]).await;
     let follower = ScriptedServer::start(false, [open("b")]).await;
-    let old = ScriptedServer::start(false, []).await;
-    let client = client(&[&leader, &follower, &old]);
+    let client = client(&[&leader, &follower]);
     let request = v1::WatchAccountsRequest {
         start: start_after("0"),
         ..v1::WatchAccountsRequest::default()

@@ -5,6 +5,7 @@ mod batch;
 mod exports;
 mod imports;
 mod lanes;
+mod old_servers;
 mod server;
 mod voters;
 
@@ -50,23 +51,6 @@ fn fail_unknown_outcome() -> Behavior {
 
 fn fail_with(reason: Reason) -> Behavior {
     Behavior::Fail(Problem::new(reason, "scripted").to_status())
-}
-
-#[tokio::test]
-async fn a_node_without_batches_gets_single_calls() {
-    let server = ScriptedServer::start([]).await;
-    let client = client(&[&server.address]).gathering();
-    let options = CallOptions {
-        attempts_max: Some(1),
-        ..CallOptions::default()
-    };
-    for _ in 0..2 {
-        client
-            .create_account(v1::CreateAccountRequest::default(), &options)
-            .await
-            .unwrap();
-    }
-    assert_eq!(server.seen.lock().unwrap().len(), 2);
 }
 
 #[tokio::test]

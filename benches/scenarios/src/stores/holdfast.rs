@@ -55,9 +55,7 @@ impl System for Holdfast {
 
     fn lay_out(&self, site: &Site, node: &LocalNode) -> Result<()> {
         let mut common = include_str!("../../settings/holdfast.toml").to_owned();
-        // Earlier releases have no keys, and refuse the table.
-        let help = Command::new(&site.program).args(["key", "--help"]).output()?;
-        if help.status.success() && site.tuning.root_key {
+        if site.tuning.root_key {
             ensure_root_key(&site.home)?;
             common += &format!("\n{ROOT_KEY_TABLE}");
         }

@@ -182,14 +182,16 @@ fn with_kms_timeout(global: &Global) -> Global {
     }
 }
 
-/// Refuses `--receipt-key` if a node runs release 0.3.0, which would ignore it and report success.
-/// Such a node is recognized by reporting a key generation but not `keys_in_memory`.
+/// Refuses `--receipt-key` unless all nodes report `keys_in_memory`. A server that is too old to
+/// report it would ignore the option and report success.
 fn require_receipt_rotation_support(status: &PrivacyStatus) -> Result<(), Failure> {
     let mut reports = status.members.iter().filter_map(|member| member.privacy.as_ref());
     if reports.any(|one| one.key_generation > 0 && !one.keys_in_memory) {
-        let why = "--receipt-key needs release 0.4.0 and open keys on all nodes, so nothing was changed";
-        return Err(Failure::new(Exit::Conflict, why)
-            .hint("see `holdfast cluster upgrade` and `holdfast key status`"));
+        let why = "--receipt-key needs open keys on all nodes, so nothing was changed";
+        return Err(Failure::new(Exit::Conflict, why).hint(
+            "see `holdfast key status`. If the keys are open, the server is older than this client; upgrade \
+             the servers first",
+        ));
     }
     Ok(())
 }
@@ -217,9 +219,7 @@ fn member_key_generation_lines(status: &PrivacyStatus, generation: u64) -> Vec<S
 
 fn key_state_text(keys: &v1::KeyStatus) -> String {
     match keys.state() {
-        v1::KeyState::None => {
-            "not sealed: that needs [root_key] on all nodes, and a final upgrade".to_owned()
-        }
+        v1::KeyState::None => "not sealed: that needs [root_key] on all nodes".to_owned(),
         v1::KeyState::Proposed => "new keys wait until all members have opened them".to_owned(),
         v1::KeyState::Resealing => format!(
             "sealing older rows: {}",

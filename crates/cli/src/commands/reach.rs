@@ -1,7 +1,7 @@
 //! Reports which kinds of session a command has ended, and which it could not end.
 
 use holdfast_backup::shell_quote;
-use holdfast_client::v1;
+use holdfast_client::{ClientError, v1};
 use holdfast_types::SessionStampScope;
 use serde_json::{Value, json};
 
@@ -73,32 +73,23 @@ impl SessionOwner<'_> {
     }
 
     /// The output of `end-sessions`, as JSON and as text. `reach` lists the affected collections.
-    /// Nodes before release 0.7.0 do not send it.
-    pub(crate) fn end_sessions_report(self, reach: Option<v1::SessionReach>) -> (Value, String) {
-        let (SessionOwner::Account(name) | SessionOwner::Realm(name)) = self;
-        let reach = reach.map(|reach| SessionStampScope {
+    pub(crate) fn end_sessions_report(
+        self,
+        reach: Option<v1::SessionReach>,
+    ) -> Result<(Value, String), ClientError> {
+        let reach = reach.ok_or_else(|| {
+            let lack =
+                "sessions have ended, but the answer does not name the collections that were not reached";
+            ClientError::server_too_old(lack)
+        })?;
+        let reach = SessionStampScope {
             reached: reach.reached_collections,
             unreached: reach.unreached_collections,
-        });
-        let mut lines = match &reach {
-            Some(reach) => self.lines(reach),
-            None => vec![
-                format!(
-                    "the sessions of {name} have ended only in collections that are declared with --sessions"
-                ),
-                format!(
-                    "not reached: plain collections, which this node is too old to name; see `holdfast collection \
-                     list`, and run `{}` for each one with sessions",
-                    self.delete_command("COLLECTION")
-                ),
-            ],
         };
+        let mut lines = self.lines(&reach);
         lines.push(CODES_STILL_VALID_NOTE.to_owned());
         lines.push(SESSION_STAMP_NOTE.to_owned());
-        (
-            json!(reach.map(|reach| self.collections_json(&reach))),
-            lines.join("\n"),
-        )
+        Ok((self.collections_json(&reach), lines.join("\n")))
     }
 }
 
@@ -107,10 +98,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_old_node_leads_to_no_claim_about_plain_collections() {
-        let (document, text) = SessionOwner::Account("realms/r/accounts/ann").end_sessions_report(None);
-        assert!(document.is_null());
-        assert!(text.contains("not reached: plain collections"), "{text}");
-        assert!(text.contains("`holdfast item delete realms/r/accounts/ann COLLECTION --all`"));
+    fn an_old_server_leads_to_no_claim_about_plain_collections() {
+        let report = SessionOwner::Account("realms/r/accounts/ann").end_sessions_report(None);
+        let error = report.unwrap_err().to_string();
+        assert!(error.ends_with("upgrade the servers first"), "{error}");
     }
 }

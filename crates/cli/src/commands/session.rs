@@ -191,7 +191,7 @@ impl SessionArgs {
         };
         let name = request.name.clone();
         let response = client.end_sessions(request, &global.call_options()).await?;
-        let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
+        let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach)?;
         output::print_result(
             global.output,
             &json!({ "kept": self.id, "collections": collections }),

@@ -1,6 +1,5 @@
 //! Sends one batch: chooses the node, sends the request, and gives each call its answer.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -8,7 +7,6 @@ use bytes::Bytes;
 use holdfast_api::errors::{ErrorView, OutcomeView};
 use holdfast_api::v1;
 use holdfast_api::v1::batch_service_client::BatchServiceClient;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -20,9 +18,6 @@ use crate::endpoints::{AttemptTarget, Endpoints};
 use crate::near::{self, NearbyAttempt, NearbyNodes};
 use crate::trace::TraceContext;
 
-/// How long a node that lacks the batch method gets only unbatched calls. After that, batching is
-/// tried again, because the node may have been upgraded.
-const NO_BATCH_SUPPORT_CACHE_TTL: Duration = Duration::from_secs(60);
 /// A batch is abandoned this long after the latest deadline of its calls. By then, each call has
 /// timed out on its own.
 const BATCH_DEADLINE_GRACE: Duration = Duration::from_secs(1);
@@ -41,17 +36,11 @@ pub(super) struct QueuedCall {
 pub(super) struct BatchRouter {
     endpoints: Endpoints,
     nearby: Option<Arc<NearbyNodes>>,
-    /// The addresses that lack the batch method, and until when they get no batches.
-    unsupported: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl BatchRouter {
     pub(super) fn new(endpoints: Endpoints, nearby: Option<Arc<NearbyNodes>>) -> Self {
-        BatchRouter {
-            endpoints,
-            nearby,
-            unsupported: Mutex::default(),
-        }
+        BatchRouter { endpoints, nearby }
     }
 
     /// Sends the calls to one node as a batch, and stores that node's address in `node`. Drops
@@ -92,27 +81,14 @@ impl BatchRouter {
             }
         }
     }
+}
 
-    fn lacks_batch_support(&self, address: &str) -> bool {
-        let mut unsupported = self.unsupported.lock();
-        unsupported.retain(|_, until| Instant::now() < *until);
-        unsupported.contains_key(address)
-    }
-
-    /// Handles a node's refusal of a whole batch. Returns the error for each of its calls, or
-    /// `None` if the calls must be resent unbatched.
-    fn handle_batch_refusal(&self, address: String, status: Status) -> Option<Status> {
-        if status.code() == Code::Unimplemented {
-            self.unsupported
-                .lock()
-                .insert(address, Instant::now() + NO_BATCH_SUPPORT_CACHE_TTL);
-            return None;
-        }
-        // If the batch had no effect, resend the calls unbatched, so that each gets its own answer.
-        let has_not_begun =
-            ErrorView::of(&status).is_some_and(|view| view.outcome == OutcomeView::NotApplied);
-        (!has_not_begun).then_some(status)
-    }
+/// Handles a node's refusal of a whole batch. Returns the error for each of its calls, or `None` if
+/// the calls must be resent unbatched.
+fn handle_batch_refusal(status: Status) -> Option<Status> {
+    // If the batch had no effect, resend the calls unbatched, so that each gets its own answer.
+    let has_not_begun = ErrorView::of(&status).is_some_and(|view| view.outcome == OutcomeView::NotApplied);
+    (!has_not_begun || status.code() == Code::Unimplemented).then_some(status)
 }
 
 struct BatchExchange<'r> {
@@ -132,10 +108,7 @@ impl BatchExchange<'_> {
         target: AttemptTarget,
         calls: Vec<v1::BatchedCall>,
     ) -> Result<(), Option<Status>> {
-        let (route, identity) = (self.route, self.route.endpoints.identity());
-        if route.lacks_batch_support(&target.address) {
-            return Err(None);
-        }
+        let identity = self.route.endpoints.identity();
         let mut request = Request::new(v1::BatchRequest { calls });
         // If no bearer token is available, resend the calls unbatched, so that each reports the
         // token error.
@@ -146,9 +119,7 @@ impl BatchExchange<'_> {
         let mut stub = BatchServiceClient::new(target.channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let opened = stub.batch(request).await;
         identity.learn_cluster_id(&opened);
-        let mut answers = opened
-            .map_err(|status| route.handle_batch_refusal(target.address, status))?
-            .into_inner();
+        let mut answers = opened.map_err(handle_batch_refusal)?.into_inner();
         // If the response stream breaks, the calls may have been executed. So drop any error
         // details that say they had no effect.
         let broken =

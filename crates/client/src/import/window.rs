@@ -56,24 +56,6 @@ impl PendingItemWindow {
         self.items.front().map(|waiting| waiting.item.index)
     }
 
-    /// Whether any item at position `from` or later has credentials.
-    pub(super) fn has_credentials(&self, from: usize) -> bool {
-        let mut items = self.items.range(from..);
-        items.any(|waiting| !waiting.item.credentials.is_empty())
-    }
-
-    /// Whether any item at position `from` or later has secrets.
-    pub(super) fn has_secrets(&self, from: usize) -> bool {
-        let mut items = self.items.range(from..);
-        items.any(|waiting| waiting.item.secrets.is_some())
-    }
-
-    /// Whether any item at position `from` or later has an etag or attributes to remove.
-    pub(super) fn has_etags_or_attribute_removals(&self, from: usize) -> bool {
-        let mut items = self.items.range(from..);
-        items.any(|PendingItem { item, .. }| !item.etag.is_empty() || !item.remove_attributes.is_empty())
-    }
-
     pub(super) fn push(&mut self, item: v1::ImportItem) {
         let bytes = item.encoded_len();
         self.bytes += bytes;

@@ -95,64 +95,6 @@ async fn an_import_goes_to_the_leader() {
 }
 
 #[tokio::test]
-async fn credentials_are_not_sent_to_a_node_that_would_ignore_them() {
-    let server = ScriptedServer::start([]).await;
-    let options = ImportOptions::new("realms/default", new_request_id(), v1::ImportMode::Create);
-    let item = v1::ImportItem {
-        index: 1,
-        credentials: vec![v1::Credential::default()],
-        ..Default::default()
-    };
-    let mut import = client(&[&server.address]).import_accounts(options, futures::stream::iter([item]));
-    assert!(import.next().await.unwrap().is_ok());
-    let error = import.next().await.unwrap().unwrap_err();
-    assert_eq!(error.code, Code::Unimplemented, "{error:?}");
-    assert!(server.settled.lock().unwrap().is_empty());
-}
-
-#[tokio::test]
-async fn an_etag_is_not_sent_to_a_node_that_ignores_it() {
-    let server = ScriptedServer::start([]).await;
-    let options = ImportOptions::new("realms/default", new_request_id(), v1::ImportMode::Upsert);
-    let item = v1::ImportItem {
-        index: 1,
-        etag: "1".into(),
-        ..Default::default()
-    };
-    let mut import = client(&[&server.address]).import_accounts(options, futures::stream::iter([item]));
-    assert!(import.next().await.unwrap().is_ok());
-    assert_eq!(
-        import.next().await.unwrap().unwrap_err().code,
-        Code::Unimplemented
-    );
-    assert!(server.settled.lock().unwrap().is_empty());
-}
-
-#[tokio::test]
-async fn secrets_are_neither_sent_to_nor_expected_from_a_node_that_ignores_them() {
-    let server = ScriptedServer::start([]).await;
-    let client = client(&[&server.address]);
-    let options = ImportOptions::new("realms/default", new_request_id(), v1::ImportMode::Create);
-    let item = v1::ImportItem {
-        index: 1,
-        secrets: Some(Default::default()),
-        ..Default::default()
-    };
-    let mut import = client.import_accounts(options, futures::stream::iter([item]));
-    assert!(import.next().await.unwrap().is_ok());
-    let error = import.next().await.unwrap().unwrap_err();
-    assert_eq!(error.code, Code::Unimplemented, "{error:?}");
-    assert!(server.settled.lock().unwrap().is_empty());
-
-    let request = v1::ExportAccountsRequest {
-        include_secrets: true,
-        ..Default::default()
-    };
-    let export = client.export_accounts(request, &Default::default()).await;
-    assert_eq!(export.err().unwrap().code, Code::Unimplemented);
-}
-
-#[tokio::test]
 async fn an_import_ends_with_a_permanent_error() {
     let server = ScriptedServer::start([fail_with(Reason::InvalidField)]).await;
     let options = ImportOptions::new("realms/default", new_request_id(), v1::ImportMode::Create);

@@ -35,6 +35,8 @@ pub(super) enum Behavior {
     Expire,
     /// For exports: end the stream before its first message.
     EndAtOnce,
+    /// For imports: send the header of a server that ignores the etags of items.
+    IgnoreEdits,
 }
 
 /// What a server received with one call.
@@ -104,6 +106,7 @@ impl ScriptedServer {
             | Behavior::BreakLater(..)
             | Behavior::RefuseAbove(_)
             | Behavior::Expire
+            | Behavior::IgnoreEdits
             | Behavior::EndAtOnce => Ok(Response::new(R::default())),
             Behavior::Fail(status) => Err(status),
             Behavior::NameLeader(leader) => {
@@ -170,6 +173,9 @@ impl AccountService for ScriptedServer {
         };
         let header = v1::ImportHeader {
             resume_after_index: highest,
+            credentials: true,
+            secrets: true,
+            edits: !matches!(act, Behavior::IgnoreEdits),
             ..Default::default()
         };
         let header = v1::ImportAccountsResponse {

@@ -77,7 +77,6 @@ impl Store for Holdfast {
             parent: self.parent.clone(),
             options: self.options.clone(),
             sessions: self.sessions,
-            supports_sliding_expiry: tokio::sync::OnceCell::new(),
         };
         // This read opens the connection and finds the leader.
         session.get("bench-nobody").await?;
@@ -99,7 +98,6 @@ pub struct HoldfastSession {
     parent: String,
     options: CallOptions,
     sessions: Sessions,
-    supports_sliding_expiry: tokio::sync::OnceCell<bool>,
 }
 
 impl Session for HoldfastSession {
@@ -162,18 +160,7 @@ impl Session for HoldfastSession {
 
     async fn extend_session(&mut self, extension: Extension<'_>) -> Result<bool, Failure> {
         let (client, options) = (&self.client, &self.options);
-        let ask = || {
-            Box::pin(
-                self.sessions
-                    .supports_sliding_expiry(client, &self.parent, options),
-            )
-        };
-        let done = if *self
-            .supports_sliding_expiry
-            .get_or_try_init(ask)
-            .await
-            .map_err(failure)?
-        {
+        let done = if self.sessions == Sessions::Real {
             let request = self.sessions.slide(&self.parent, extension);
             client.slide_session(request, options).await.map(drop)
         } else {

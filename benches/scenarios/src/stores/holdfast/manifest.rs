@@ -1,6 +1,6 @@
 //! Finds the tables in level 0 of a running node, from RocksDB's manifest.
 //!
-//! No metric of release 0.6.0 has them, and RocksDB's own log has only warnings. A manifest is a
+//! No metric has them, and RocksDB's own log has only warnings. A manifest is a
 //! log of edits, each of which adds and deletes tables of one column family. RocksDB's
 //! `db/log_format.h` and `db/version_edit.cc` define the format.
 

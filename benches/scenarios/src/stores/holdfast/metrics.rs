@@ -1,6 +1,6 @@
 //! Counts of calls and log entries, from a node's metrics.
 //!
-//! A baseline may be an earlier release, so this uses only metrics that release 0.6.0 has.
+//! A baseline may be the previous release, so this uses only metrics that it has, too.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

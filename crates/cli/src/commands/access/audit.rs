@@ -1,7 +1,7 @@
 //! `holdfast access audit`
 
 use clap::{Args, ValueEnum};
-use holdfast_client::v1;
+use holdfast_client::{ClientError, v1};
 use holdfast_formats::json::time_text;
 use holdfast_types::counted;
 use prost_types::Timestamp;
@@ -92,12 +92,14 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
         ..v1::ListAuditRecordsRequest::default()
     };
     let mut rows = Vec::new();
-    let mut stores_records = true;
     while left > 0 {
         request.page_size = i32::try_from(left).unwrap_or(i32::MAX);
         let page = client
             .list_audit_records(request.clone(), &global.call_options())
             .await?;
+        if !page.stores_records {
+            return Err(ClientError::server_too_old("the cluster stores no audit records").into());
+        }
         for record in &page.records {
             match global.output {
                 Format::Json => output::print_line(&record_json(record).to_string())?,
@@ -105,7 +107,6 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
             }
             left -= 1;
         }
-        stores_records = page.stores_records;
         request.page_token = page.next_page_token;
         if request.page_token.is_empty() {
             break;
@@ -124,12 +125,6 @@ pub(super) async fn run(audit: &Audit, global: &Global) -> Result<(), Failure> {
             "CERTIFICATE",
         ];
         output::print_line(&output::format_table(&head, rows))?;
-    }
-    if !stores_records {
-        note!(
-            "the cluster stores no records until its upgrade is final (`holdfast cluster upgrade`); until then, only the \
-             nodes' own logs have them"
-        );
     }
     if !request.page_token.is_empty() {
         note!("there are earlier records; --limit 0 shows all");

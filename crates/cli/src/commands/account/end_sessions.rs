@@ -36,7 +36,7 @@ pub(crate) async fn run(command: &EndSessions, global: &Global) -> Result<(), Fa
         .client()?
         .end_sessions(request, &global.call_options())
         .await?;
-    let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach);
+    let (collections, text) = SessionOwner::Account(&name).end_sessions_report(response.reach)?;
     let document = json!({ "name": name, "revision": response.revision, "collections": collections });
     output::print_result(global.output, &document, || text)
 }

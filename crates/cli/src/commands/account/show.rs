@@ -40,7 +40,6 @@ pub(super) fn print_lookup(global: &Global, found: v1::LookupAccountResponse) ->
         .account
         .ok_or_else(|| Failure::new(Exit::Internal, "the response contains no account"))?;
     let account = AccountJson::from(account);
-    // Nodes of 0.1.0 do not say which identifier matched.
     let matched = found.matched_identifier.map(IdentifierJson::from);
     let document = json!({
         "account": account,

@@ -108,7 +108,7 @@ impl StagedFile {
     pub(crate) fn publish(mut self) -> std::io::Result<()> {
         self.file.sync_all()?;
         if !self.has_name {
-            // Remove a `.partial` file that an export of an earlier release may have left.
+            // Remove a `.partial` file that an interrupted export may have left.
             let _ = std::fs::remove_file(&self.partial);
             let open = format!("/proc/self/fd/{}", self.file.as_raw_fd());
             rustix::fs::linkat(CWD, open, CWD, &self.partial, AtFlags::SYMLINK_FOLLOW)?;

@@ -83,22 +83,15 @@ fn resumable_failure(report: &Mutex<Report>, mut failure: Failure) -> Failure {
     failure
 }
 
-/// Adds a hint if the import failed because the cluster cannot store credentials yet, or the caller
-/// lacks the role for them.
+/// Adds a hint if the import failed because the caller lacks the role for credentials.
 pub(super) fn add_credentials_hint(failure: Failure, has_credentials: bool) -> Failure {
-    let error = failure.cause.as_ref().filter(|_| has_credentials);
-    let first = match error {
-        Some(error) if error.reason == "ROLE_MISSING" => {
-            "ask an operator for the missing role (`holdfast access set`)"
-        }
-        Some(error) if error.reason == "UPGRADE_UNFINISHED" || error.code == Code::Unimplemented => {
-            "finish the upgrade (`holdfast cluster upgrade`)"
-        }
-        _ => return failure,
-    };
-    failure.hint(format!(
-        "{first} and run the same command again, or add --without-credentials"
-    ))
+    match &failure.cause {
+        Some(error) if has_credentials && error.reason == "ROLE_MISSING" => failure.hint(
+            "ask an operator for the missing role (`holdfast access set`) and run the same command again, \
+             or add --without-credentials",
+        ),
+        _ => failure,
+    }
 }
 
 #[cfg(test)]
@@ -116,15 +109,9 @@ mod tests {
                 .hint
                 .unwrap_or_default()
         };
-        for (code, reason) in [
-            (Code::Unimplemented, ""),
-            (Code::FailedPrecondition, "UPGRADE_UNFINISHED"),
-            (Code::PermissionDenied, "ROLE_MISSING"),
-        ] {
-            let hinted = hint(true, code, reason);
-            assert!(hinted.contains("--without-credentials"), "{hinted}");
-            assert!(!hint(false, code, reason).contains("--without-credentials"));
-        }
+        let refused = |has_credentials| hint(has_credentials, Code::PermissionDenied, "ROLE_MISSING");
+        assert!(refused(true).contains("--without-credentials"));
+        assert!(!refused(false).contains("--without-credentials"));
         let other = hint(true, Code::Unavailable, "NO_LEADER");
         assert!(!other.contains("--without-credentials"), "{other}");
     }

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, v1};
 use holdfast_wire::convert::reads::AT_LEAST_TOKEN_FIELD;
-use holdfast_wire::convert::realms::add_paths_unknown_to_old_releases;
 use serde_json::Value;
 
 use crate::commands::export::position_file_path;
-use crate::commands::realm::rules::{RuleDifference, build_update, diff_rules, is_from_release_0_1};
+use crate::commands::realm::rules::{RuleDifference, build_update, diff_rules};
+use crate::commands::realm::send_update;
 use crate::terminal::args::Global;
 use crate::terminal::exit::Failure;
 
@@ -75,9 +75,7 @@ pub(super) async fn compare_or_restore_realm_rules(
     };
     let rules = realm.config.unwrap_or_default();
     let differences = diff_rules(&exported, &rules);
-    // Nodes of release 0.1.0 refuse `import --restore`. Do not change the realm's rules for an
-    // import that will fail.
-    if differences.is_empty() || restore && is_from_release_0_1(&rules) {
+    if differences.is_empty() {
         return Ok(());
     }
     if restore && is_empty {
@@ -109,7 +107,7 @@ async fn update_realm_rules(
     paths: Vec<String>,
     etag: String,
 ) -> Result<(), Failure> {
-    let mut request = v1::UpdateRealmRequest {
+    let request = v1::UpdateRealmRequest {
         realm: Some(v1::Realm {
             name: global.realm_name(),
             config: Some(config),
@@ -119,8 +117,7 @@ async fn update_realm_rules(
         etag,
         ..v1::UpdateRealmRequest::default()
     };
-    add_paths_unknown_to_old_releases(request.realm.as_ref(), request.update_mask.as_mut());
-    client.update_realm(request, &global.call_options()).await?;
+    send_update(client, request, &global.call_options()).await?;
     Ok(())
 }
 

@@ -169,7 +169,7 @@ impl EndSessions {
             .client()?
             .end_realm_sessions(request, &global.call_options())
             .await?;
-        let (collections, text) = SessionOwner::Realm(&name).end_sessions_report(response.reach);
+        let (collections, text) = SessionOwner::Realm(&name).end_sessions_report(response.reach)?;
         output::print_result(
             global.output,
             &json!({ "name": name, "collections": collections }),

@@ -9,8 +9,7 @@ pub(crate) mod show;
 mod update;
 
 use clap::Subcommand;
-use holdfast_client::v1;
-use holdfast_wire::convert::realms::add_paths_unknown_to_old_releases;
+use holdfast_client::{CallOptions, Client, ClientError, v1};
 
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::Failure;
@@ -58,6 +57,26 @@ pub(crate) async fn fetch_realm(global: &Global) -> Result<v1::Realm, Failure> {
     Ok(found.realm.unwrap_or_default())
 }
 
+/// Sends an update of the rules. A server ignores the rules of a collection that it does not know,
+/// but refuses an unknown path. So an update of the collections also names their newest rule.
+pub(crate) async fn send_update(
+    client: &Client,
+    mut request: v1::UpdateRealmRequest,
+    options: &CallOptions,
+) -> Result<v1::UpdateRealmResponse, ClientError> {
+    let paths = &mut request.update_mask.get_or_insert_default().paths;
+    if paths.iter().any(|path| path == "config.collections") {
+        paths.push("config.collections.evict_oldest".to_owned());
+    }
+    client.update_realm(request, options).await.map_err(|error| {
+        let mut fields = error.violations.iter().map(|wrong| &wrong.field);
+        match fields.any(|field| field.starts_with("update_mask.paths")) {
+            true => ClientError::server_too_old("a rule is unknown to the cluster"),
+            false => error,
+        }
+    })
+}
+
 /// Reads the realm, changes one of its rules, and returns the result. It retries after a concurrent
 /// change, so that services can declare their collections at the same time.
 pub(crate) async fn change_rules(
@@ -71,7 +90,7 @@ pub(crate) async fn change_rules(
     loop {
         let mut realm = fetch_realm(global).await?;
         change(realm.config.get_or_insert_default())?;
-        let mut request = v1::UpdateRealmRequest {
+        let request = v1::UpdateRealmRequest {
             etag: realm.etag.clone(),
             realm: Some(realm),
             update_mask: Some(prost_types::FieldMask {
@@ -80,12 +99,7 @@ pub(crate) async fn change_rules(
             context: why.request_context(),
             validate_only: false,
         };
-        add_paths_unknown_to_old_releases(request.realm.as_ref(), request.update_mask.as_mut());
-        match global
-            .client()?
-            .update_realm(request, &global.call_options())
-            .await
-        {
+        match send_update(&global.client()?, request, &global.call_options()).await {
             Err(error) if error.reason == "ETAG_MISMATCH" && attempt < UPDATE_ATTEMPTS_MAX => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),
         }

@@ -8,13 +8,7 @@ use serde_json::{Value, json};
 
 use crate::terminal::args::duration;
 
-/// Whether a node of release 0.1.0 sent these rules. Such a node lacks some rules, and cannot
-/// restore accounts.
-pub(crate) fn is_from_release_0_1(config: &v1::RealmConfig) -> bool {
-    config.change_retention.is_none()
-}
-
-/// The rules that the cluster's release supports, as JSON with the API's field names.
+/// The rules as JSON, with the API's field names.
 pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
     let mut rules = json!({
         "quarantine": seconds_text(config.quarantine),
@@ -24,40 +18,34 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         "unverified": unverified_policy_name(config),
         "email_local_part_case_insensitive": config.email_local_part_case_insensitive,
         "default_phone_region": config.default_phone_region,
+        "change_retention": seconds_text(config.change_retention),
+        "change_log_bytes_max": config.change_log_bytes_max,
+        "displace_unverified": config.displace_unverified,
+        "search_indexes": config.search_indexes,
+        "login_failures_max": config.login_failures_max,
+        "login_lockout": seconds_text(config.login_lockout),
+        "quarantine_by_kind": map_to_json(&config.quarantine_by_kind, |length| seconds_text(Some(*length)).into()),
+        "passkey_counter_may_reset": config.passkey_counter_may_reset,
+        "collections": map_to_json(&config.collections, collection_to_json),
+        "share": share_to_json(config.share.unwrap_or_default()),
+        "caller_shares": map_to_json(&config.caller_shares, |one| share_to_json(*one)),
+        "purposes": map_to_json(&config.purposes, |one| json!({ "callers": one.callers })),
+        "retention": retention_to_json(&config.retention.clone().unwrap_or_default()),
     });
-    if !is_from_release_0_1(config) {
-        rules["change_retention"] = seconds_text(config.change_retention).into();
-        rules["change_log_bytes_max"] = config.change_log_bytes_max.into();
-        rules["displace_unverified"] = config.displace_unverified.into();
-        rules["search_indexes"] = config.search_indexes.clone().into();
-        rules["login_failures_max"] = config.login_failures_max.into();
-        rules["login_lockout"] = seconds_text(config.login_lockout).into();
-        let lengths = config.quarantine_by_kind.iter();
-        rules["quarantine_by_kind"] = lengths
-            .map(|(kind, length)| (kind.clone(), seconds_text(Some(*length))))
-            .collect();
-        rules["passkey_counter_may_reset"] = config.passkey_counter_may_reset.into();
-        let collections = config.collections.iter();
-        rules["collections"] = collections
-            .map(|(name, one)| (name.clone(), collection_to_json(one)))
-            .collect();
-        rules["share"] = share_to_json(config.share.unwrap_or_default());
-        let shares = config.caller_shares.iter();
-        rules["caller_shares"] = shares
-            .map(|(name, one)| (name.clone(), share_to_json(*one)))
-            .collect();
-        let purposes = config.purposes.iter();
-        rules["purposes"] = purposes
-            .map(|(name, one)| (name.clone(), json!({ "callers": one.callers })))
-            .collect();
-        rules["retention"] = retention_to_json(&config.retention.clone().unwrap_or_default());
-    }
     // Omit this rule if it is unset, so that the JSON still equals that in exports of earlier
     // releases.
     if !config.username_issuer.is_empty() {
         rules["username_issuer"] = config.username_issuer.clone().into();
     }
     rules
+}
+
+fn map_to_json<'m, T: 'm>(
+    map: impl IntoIterator<Item = (&'m String, &'m T)>,
+    convert: impl Fn(&T) -> Value,
+) -> Value {
+    let entries = map.into_iter();
+    entries.map(|(name, one)| (name.clone(), convert(one))).collect()
 }
 
 /// A collection's rules in the JSON form of protobuf, so that [`config_with_only_rule`] can parse
@@ -146,7 +134,7 @@ pub(crate) struct RuleDifference {
 }
 
 /// The rules that differ between the exported rules (`there`, as JSON) and this realm's (`here`).
-/// Rules that this release or the cluster does not know are ignored.
+/// Rules that only one side has are ignored, because the export may be of another release.
 ///
 /// Retention rules are ignored too. An export has no login times, so after a restore these rules
 /// would treat active users as inactive.
@@ -307,14 +295,12 @@ mod tests {
     }
 
     #[test]
-    fn rules_that_release_0_1_lacks_are_not_compared() {
-        let there = v1::RealmConfig {
+    fn rules_that_an_export_lacks_are_not_compared() {
+        let here = v1::RealmConfig {
             change_retention: Some(time::duration(Duration::from_secs(604_800))),
             change_log_bytes_max: 536_870_912,
             ..v1::RealmConfig::default()
         };
-        let of_release_0_1 = v1::RealmConfig::default();
-        assert!(diff_rules(&to_json(&there), &of_release_0_1).is_empty());
-        assert!(diff_rules(&to_json(&of_release_0_1), &there).is_empty());
+        assert!(diff_rules(&json!({ "quarantine": "0s" }), &here).is_empty());
     }
 }

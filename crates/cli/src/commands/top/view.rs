@@ -199,9 +199,7 @@ fn queues_table(overview: &v1::GetOverviewResponse) -> Option<String> {
                 0 => String::new(),
                 limit => format!(" of {limit}"),
             };
-            // Nodes of earlier releases send no description of a queue.
-            let what = Some(&queue.description).filter(|text| !text.is_empty());
-            format!("{}: {}{limit}", what.unwrap_or(&queue.queue), queue.length)
+            format!("{}: {}{limit}", queue.description, queue.length)
         });
         let shown: Vec<String> = shown.collect();
         (!shown.is_empty()).then(|| vec![node.node_id.to_string(), shown.join(", ")])

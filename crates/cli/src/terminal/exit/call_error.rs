@@ -36,8 +36,8 @@ impl From<ClientError> for Failure {
         let mut failure = Failure::new(exit, format!("{error} ({reason})"));
         failure.hint = clock.or_else(|| match exit {
             _ if error.code == Code::Unimplemented => Some(
-                "check the port: --endpoints takes the client ports of the nodes, and --admin-endpoints \
-                 their admin ports. If it is the right one, the node runs an older release"
+                "--endpoints takes the client ports of the nodes, and --admin-endpoints their admin ports; \
+                 `holdfast cluster status` shows their releases"
                     .to_owned(),
             ),
             Exit::UnknownOutcome if error.reason == "REQUEST_ID_EXPIRED" => Some(

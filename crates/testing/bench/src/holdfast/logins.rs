@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::{StreamExt, TryStreamExt};
 use holdfast_client::{CallOptions, Client, ClientError, v1};
-use tonic::Code;
 
 use crate::messages;
 use crate::target::{Extension, Login, LoginResponseSummary};
@@ -46,7 +45,7 @@ pub(super) async fn record_first_logins(
 /// Where logins store their sessions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Sessions {
-    /// Sessions are items of a plain collection, which every release supports.
+    /// Sessions are items of a plain collection.
     Plain,
     /// Sessions are items of a collection that is declared with `sessions`.
     Real,
@@ -159,25 +158,6 @@ impl Sessions {
         }
     }
 
-    /// Whether the cluster supports `SlideSession` (sliding expiry) for these sessions. Release
-    /// 0.6.0 supports neither that call nor `GetCollection`.
-    pub(super) async fn supports_sliding_expiry(
-        self,
-        client: &Client,
-        parent: &str,
-        options: &CallOptions,
-    ) -> Result<bool, ClientError> {
-        let request = v1::GetCollectionRequest {
-            parent: parent.to_owned(),
-            collection: self.collection_id().to_owned(),
-            consistency: None,
-        };
-        match client.get_collection(request, options).await {
-            Err(error) if error.code == Code::Unimplemented => Ok(false),
-            found => Ok(found?.collection.is_some_and(|rules| rules.sessions())),
-        }
-    }
-
     /// The request that slides the expiry of a session that was just checked.
     pub fn slide(self, parent: &str, session: Extension<'_>) -> v1::SlideSessionRequest {
         v1::SlideSessionRequest {
@@ -188,7 +168,7 @@ impl Sessions {
         }
     }
 
-    /// The request that extends a session with UpdateItem, where SlideSession is not available.
+    /// The request that extends a session in a plain collection, which cannot slide.
     pub(super) fn update_session_request(
         self,
         parent: &str,
