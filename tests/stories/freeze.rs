@@ -118,15 +118,10 @@ fn warnings(cluster: &Cluster, nodes: &[(u64, usize)]) -> Vec<String> {
     found
 }
 
-/// Raft tries again and again to reach a silent member. Holdfast logs one alarm and no attempt,
-/// even if the configuration has the default of `log.level` from release 0.1.0.
+/// Raft tries again and again to reach a silent member. Holdfast logs one alarm and no attempt.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_silent_member_does_not_fill_the_log() {
-    let cluster = Cluster::start_with(Options {
-        extra: "[log]\nlevel = \"info,openraft=warn\"\n".to_owned(),
-        ..Options::default()
-    })
-    .await;
+    let cluster = Cluster::start_with(Options::default()).await;
     let silent = cluster.follower().await;
     let others = cluster.founders().into_iter().filter(|id| *id != silent);
     let others: Vec<(u64, usize)> = others.map(|id| (id, cluster.log(id).lines().count())).collect();

@@ -12,17 +12,11 @@ use tracing_subscriber::filter::{Directive, LevelFilter};
 
 /// The default filter for openraft, which shows only its errors. openraft logs internal details at
 /// `info`, and each attempt to reach an unresponsive member at `warn`: half a gigabyte per day.
-/// Holdfast raises one alarm for such a member instead. `openraft=info` shows the hidden lines.
+/// Holdfast raises one alarm for such a member instead. `openraft=warn` shows the hidden lines.
 const OPENRAFT_DIRECTIVE: &str = "openraft=error";
 
 /// The target of the audit log's lines.
 const AUDIT_TARGET: &str = "audit";
-
-/// The parts of a node were modules until release 0.5.0, and are crates now. So a filter directive
-/// for `holdfast_node::write` is also applied to `holdfast_node_write`. A directive for
-/// `holdfast_node` matches both, because log targets are matched by prefix.
-const NODE_MODULE_PREFIX: &str = "holdfast_node::";
-const NODE_CRATE_PREFIX: &str = "holdfast_node_";
 
 /// The filter for log lines.
 pub(super) fn build_filter(setting: &str) -> Result<EnvFilter, String> {
@@ -87,9 +81,6 @@ impl Directives {
             } else {
                 parts.general = part.parse().ok().or(parts.general);
                 parts.others.push(part.to_owned());
-                if let Some(layer) = part.strip_prefix(NODE_MODULE_PREFIX) {
-                    parts.others.push(format!("{NODE_CRATE_PREFIX}{layer}"));
-                }
             }
         }
         Ok(parts)
@@ -102,10 +93,7 @@ impl Directives {
 
 fn normalize_directives(setting: &str) -> Result<String, String> {
     let parts = setting.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let parts: Vec<String> = parts
-        .map(normalize_level_name)
-        .map(quiet_openraft_warnings)
-        .collect();
+    let parts: Vec<String> = parts.map(normalize_level_name).collect();
     let has_general_level = parts.iter().any(|part| is_level(part));
     for part in &parts {
         // The `=` in `[span{field=value}]` is not followed by a level.
@@ -142,15 +130,6 @@ fn normalize_level_name(part: &str) -> String {
     }
 }
 
-/// Replaces `openraft=warn` by `openraft=error`. Release 0.1.0 had `openraft=warn` as its default,
-/// so many configuration files contain it.
-fn quiet_openraft_warnings(part: String) -> String {
-    match part.eq_ignore_ascii_case("openraft=warn") {
-        true => "openraft=error".to_owned(),
-        false => part,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -159,7 +138,7 @@ mod tests {
     fn an_unknown_level_is_refused() {
         for (setting, expected) in [
             ("info,openraft=error", Some("info,openraft=error")),
-            ("info,openraft=warn", Some("info,openraft=error")),
+            ("info,openraft=warn", Some("info,openraft=warn")),
             ("info,openraft=info", Some("info,openraft=info")),
             ("WARNING", Some("warn")),
             ("info, holdfast_node=warning", Some("info,holdfast_node=warn")),
@@ -193,18 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn the_targets_of_release_0_5_0_still_choose_the_layers_of_a_node() {
+    fn a_target_chooses_the_layers_of_a_node() {
         for (setting, expected) in [
             ("info", [false, false, false]),
             ("info,holdfast_node=debug", [true, true, true]),
-            ("info,holdfast_node::=debug", [true, true, true]),
-            ("info,holdfast_node::write", [true, false, false]),
-            ("info,holdfast_node::write::sequencer=debug", [true, false, false]),
+            ("info,holdfast_node_write", [true, false, false]),
+            ("info,holdfast_node_write::sequencer=debug", [true, false, false]),
             ("info,holdfast_node::start=debug", [false, false, true]),
-            (
-                "holdfast_node=debug,holdfast_node::write=off",
-                [false, true, true],
-            ),
+            ("holdfast_node=debug,holdfast_node_write=off", [false, true, true]),
             ("info,holdfast_node_duties=debug", [false, true, false]),
         ] {
             let subscriber = tracing_subscriber::fmt().with_env_filter(build_filter(setting).unwrap());

@@ -477,9 +477,8 @@ pub struct LogSection {
     /// `human` or `json`. Default: human.
     pub format: LogFormat,
     /// Level, or `target=level` pairs separated by commas. `holdfast cluster log-level` changes it
-    /// while the node runs. Default: `info,openraft=error`. `openraft=warn` counts as
-    /// `openraft=error`, because openraft warns many times per minute while a member is down.
-    /// `openraft=info` shows the warnings. The target `audit` has at least the level `info`.
+    /// while the node runs. Default: `info,openraft=error`. At `warn`, openraft logs many lines
+    /// per minute while a member is down. The target `audit` has at least the level `info`.
     pub level: String,
     /// Requests that take at least this long are logged with the time of each stage, milliseconds.
     /// Streams and membership changes are not. 0 turns this log off. Default: 500.
