@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use holdfast_tests::cluster::{Cluster, Options};
@@ -55,13 +55,17 @@ async fn a_move_of_a_release_returns_and_switches_again() {
         assert!(!site.source_takes_writes());
         let name = || site.sql("SELECT name FROM users WHERE id = 2");
         assert_eq!(name(), "User 2");
+        if has_old_setup(&release) {
+            no_command_changes_anything_before_the_new_setup(&site).await;
+            site.set_up().await;
+        }
 
         let running = site.spawn("run");
         site.expect("back", 0, "the source takes the writes").await;
         assert_eq!(name(), "Grace");
         assert!(!site.holdfast_takes_writes().await);
 
-        // The release's triggers fill the queue, and its mapping file still means the same.
+        // The triggers fill the queue, and the release's mapping file still means the same.
         site.sql("UPDATE users SET name = 'Ada' WHERE id = 3");
         site.expect("verify", 0, "").await;
         site.holdfast("account get 3", 0, "Ada").await;
@@ -72,11 +76,36 @@ async fn a_move_of_a_release_returns_and_switches_again() {
     Box::pin(a_new_setup_protects_the_rows_of_a_switched_move()).await;
 }
 
+/// Whether the release's setup lacks the list of protected rows, and the paths of problems.
+fn has_old_setup(release: &Path) -> bool {
+    release.ends_with("0.4.0") || release.ends_with("0.5.0")
+}
+
+async fn no_command_changes_anything_before_the_new_setup(site: &Site) {
+    let state = || site.sql("SELECT s::text FROM holdfast_move.state s");
+    let before = state();
+    for command in [
+        "run",
+        "status",
+        "verify",
+        "switch",
+        "back",
+        "back --force",
+        "finish",
+    ] {
+        site.expect(command, 4, "run the SQL that `holdfast move setup` prints again")
+            .await;
+    }
+    assert_eq!(state(), before);
+    assert!(site.holdfast_takes_writes().await && !site.source_takes_writes());
+}
+
 /// It is no test of its own, because the stored nodes all have one address.
 async fn a_new_setup_protects_the_rows_of_a_switched_move() {
-    // The setups of later releases have the list of protected rows, and the paths of problems.
-    let lacks_list = |release: &PathBuf| release.ends_with("0.4.0") || release.ends_with("0.5.0");
-    for release in releases_with(FILE).into_iter().filter(lacks_list) {
+    for release in releases_with(FILE)
+        .into_iter()
+        .filter(|release| has_old_setup(release))
+    {
         let Some(site) = Site::start("a_new_setup_protects", start(Some(&release.join(FILE)))).await else {
             return;
         };
@@ -91,8 +120,6 @@ async fn a_new_setup_protects_the_rows_of_a_switched_move() {
              VALUES ('5', 'differs', 'display_name', 'infinity')",
         );
         site.settings("pause_seconds_max = 120\naccept = ['display_name']");
-        let is_accepted = "holdfast_move_open_problems 0";
-        site.expect("status --metrics", 0, is_accepted).await;
         site.set_up().await;
         let _running = site.spawn("run");
         site.until("SELECT is_listed FROM holdfast_move.state").await;
@@ -101,6 +128,8 @@ async fn a_new_setup_protects_the_rows_of_a_switched_move() {
             site.sql("SELECT paths FROM holdfast_move.problems"),
             "{display_name}"
         );
+        let is_accepted = "holdfast_move_open_problems 0";
+        site.expect("status --metrics", 0, is_accepted).await;
         site.expect("back", 0, "the source takes the writes").await;
         assert_eq!(site.sql("SELECT name FROM users WHERE id = 2"), "Grace");
     }

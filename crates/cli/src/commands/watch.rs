@@ -9,10 +9,9 @@ use base64::engine::general_purpose::STANDARD;
 use clap::{Args, ValueEnum};
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Client, v1};
+use holdfast_external::Acknowledger;
 use holdfast_formats::json::{change_kind, state, time_text};
-use holdfast_sinks::{
-    Acknowledger, ChangeFormat, CursorFile, Destination, Lines, Options, Selection, Sink, follow,
-};
+use holdfast_sinks::{ChangeFormat, CursorFile, Destination, Lines, Options, Selection, Sink, follow};
 use holdfast_types::RequestId;
 use prost_types::Timestamp;
 use tokio::signal::unix::SignalKind;
@@ -217,7 +216,6 @@ async fn register_consumer(
         print_notice,
     )
     .await?;
-    let known = known.unwrap_or_default();
     let Some(acknowledged) = known.acknowledged_time.or(known.create_time) else {
         return Ok(acknowledger);
     };

@@ -12,7 +12,7 @@ pub enum Error {
     Input(#[from] holdfast_formats::Error),
     /// The source of a move has failed, or does not allow a load.
     #[error(transparent)]
-    Source(#[from] holdfast_sinks::Error),
+    Source(#[from] holdfast_external::Error),
     /// The data directory is in use, or has failed.
     #[error(transparent)]
     Directory(#[from] RestoreError),

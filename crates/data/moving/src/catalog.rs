@@ -4,7 +4,7 @@ mod unqueued;
 
 use std::collections::BTreeMap;
 
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use tokio_postgres::{Client, Row};
 
 pub(crate) use self::unqueued::{

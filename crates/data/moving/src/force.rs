@@ -3,7 +3,7 @@
 //! A cluster that this command cannot reach may still serve the application. So the fence stays
 //! until the realm is closed, or an operator has declared the cluster lost.
 
-use holdfast_sinks::{AttemptError, Error, ErrorKind};
+use holdfast_external::{AttemptError, Error, ErrorKind};
 use serde::Serialize;
 use tokio_postgres::Client;
 

@@ -5,11 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_sinks::AttemptError;
+use holdfast_external::AttemptError;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
-use crate::released::SetupVersion;
 use crate::view::{User, Users};
 use crate::{RetryableResult, message_with_hint, refusal};
 
@@ -29,7 +28,7 @@ fn add_privilege_hint(name: &str, error: tokio_postgres::Error) -> AttemptError 
 /// The IDs of the `users` that are absent from the view, but still have a row in a table.
 pub(crate) async fn ids_hidden_by_view(db: &Client, users: &Users) -> RetryableResult<BTreeSet<String>> {
     let ids: Vec<&String> = users.keys().filter(|id| !users[*id].has_row()).collect();
-    if ids.is_empty() || SetupVersion::detect(db).await? == SetupVersion::Release4 {
+    if ids.is_empty() {
         return Ok(BTreeSet::new());
     }
     let sql = "SELECT id FROM holdfast_move.with_rows($1) id WHERE id = ANY ($1)";

@@ -15,7 +15,7 @@ mod tree;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use tokio_postgres::Client;
 
 use self::origins::{

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::channel::mpsc;
 use holdfast_client::{Import, ImportEvent, ImportOptions, new_request_id, v1};
-use holdfast_sinks::AttemptError;
+use holdfast_external::AttemptError;
 use tokio::time::Instant;
 
 use crate::view::{USERS_PER_PAGE, User};

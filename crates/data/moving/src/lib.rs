@@ -64,7 +64,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client};
-use holdfast_sinks::{AttemptError, Error, ErrorKind, Notify, PostgresServer};
+use holdfast_external::{AttemptError, Error, ErrorKind, Notify, PostgresServer};
 use parking_lot::Mutex;
 
 pub use self::check::{Finding, MoveCheckReport};

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use holdfast_client::v1;
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use tokio_postgres::Client;
 
 use crate::session::AdvisoryLock;

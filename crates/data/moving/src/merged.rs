@@ -11,7 +11,7 @@ use holdfast_client::v1::AccountState::{Deleted, Merged};
 use tokio_postgres::Client;
 
 use crate::RetryableResult;
-use crate::problems::{KIND_UNREADABLE, Problem, ProblemCause, ProblemColumnsSql};
+use crate::problems::{KIND_UNREADABLE, Problem, ProblemCause};
 use crate::session::Session;
 
 const MERGED_PROBLEM_DETAIL: &str = "its account is merged into another, which `switch` and `back` cannot accept; undo the \
@@ -21,9 +21,7 @@ const MERGED_PROBLEM_DETAIL: &str = "its account is merged into another, which `
 /// review. An import cannot write a merged account, so undoing the merge later would not restore
 /// the source row's bans.
 pub(crate) async fn withdraw_acceptance_of_merge_problems(db: &Client) -> RetryableResult<()> {
-    let is_merged = ProblemColumnsSql::detect(db)
-        .await?
-        .has_cause_sql(ProblemCause::Merged);
+    let is_merged = ProblemCause::Merged.condition_sql();
     let sql = format!("UPDATE holdfast_move.problems SET accepted = false WHERE {is_merged}");
     Ok(db.batch_execute(&sql).await?)
 }
@@ -67,9 +65,7 @@ impl Session<'_> {
         let merges = withheld.iter().filter(|change| has_state(change, Merged));
         let mut ids: BTreeSet<String> = merges.map(|change| self.source_user_id(change)).collect();
         if changes.iter().any(|change| has_state(change, Deleted)) {
-            let is_merged = ProblemColumnsSql::detect(self.db)
-                .await?
-                .has_cause_sql(ProblemCause::Merged);
+            let is_merged = ProblemCause::Merged.condition_sql();
             let sql = format!("SELECT user_id FROM holdfast_move.problems WHERE {is_merged}");
             let rows = self.db.query(&sql, &[]).await?;
             ids.extend(rows.iter().map(|row| row.get(0)));

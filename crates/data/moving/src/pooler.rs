@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use holdfast_sinks::{Error, PostgresServer};
+use holdfast_external::{Error, PostgresServer};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use crate::RetryableResult;

@@ -13,12 +13,11 @@ use holdfast_wire::status::differing_paths;
 use serde::Serialize;
 use tokio_postgres::{Client, Row};
 
-pub(crate) use self::facts::{ProblemCause, ProblemColumnsSql};
+pub(crate) use self::facts::{ProblemCause, is_accepted_sql, is_uncopied_sql};
 pub(crate) use self::open::OpenProblems;
 use crate::RetryableResult;
 use crate::encoding::EncodingSupport;
 use crate::importer::ImportResults;
-use crate::released::{self, SetupVersion};
 use crate::view::{User, Users};
 
 /// The pseudo field path that marks a row with values that could not be converted. The setting
@@ -179,7 +178,7 @@ pub(crate) async fn stop_retries(db: &Client) -> RetryableResult<()> {
     let sql = format!(
         "UPDATE holdfast_move.problems SET try_time = {NEVER_RETRY_TIME_SQL},
          accepted = accepted AND kind <> '{KIND_DIFFERS}' AND NOT {}",
-        ProblemColumnsSql::detect(db).await?.is_uncopied_sql()
+        is_uncopied_sql()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -199,33 +198,19 @@ pub(crate) async fn store(
     if users.is_empty() {
         return Ok(());
     }
-    let (facts, has_columns) = match SetupVersion::detect(db).await? {
-        SetupVersion::Current => (ProblemColumnsSql::for_current_setup(), true),
-        _ => (released::problem_columns_from_detail(), false),
-    };
-    let [columns, values, updates] = match has_columns {
-        true => [
-            ", cause, paths",
-            ", cause, string_to_array(paths, ', ')",
-            ", cause = excluded.cause, paths = excluded.paths",
-        ],
-        false => [""; 3],
-    };
-    let (was_uncopied, is_uncopied) = (
-        facts.is_uncopied_sql(),
-        ProblemColumnsSql::for_current_setup().is_uncopied_sql(),
-    );
+    let is_uncopied = is_uncopied_sql();
     let sql = format!(
         "WITH solved AS (DELETE FROM holdfast_move.problems WHERE user_id = ANY ($1) AND user_id <> ALL ($2)
-                         AND NOT (user_id = ANY ($6) AND (kind = '{KIND_PURGED}' OR {was_uncopied} AND NOT $5)))
-         INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time {columns})
+                         AND NOT (user_id = ANY ($6) AND (kind = '{KIND_PURGED}' OR {is_uncopied} AND NOT $5)))
+         INSERT INTO holdfast_move.problems AS p (user_id, kind, detail, try_time, cause, paths)
          SELECT user_id, kind, detail,
-                CASE WHEN $5 OR kind = '{KIND_COLLISION}' AND NOT {is_uncopied} THEN now() ELSE {NEVER_RETRY_TIME_SQL} END {values}
+                CASE WHEN $5 OR kind = '{KIND_COLLISION}' AND NOT {is_uncopied} THEN now() ELSE {NEVER_RETRY_TIME_SQL} END,
+                cause, string_to_array(paths, ', ')
          FROM unnest($2::text[], $3::text[], $4::text[], $7::text[], $8::text[])
               found (user_id, kind, detail, cause, paths)
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
              try_time = coalesce(nullif(excluded.try_time, {NEVER_RETRY_TIME_SQL}), p.try_time),
-             accepted = p.accepted AND p.detail = excluded.detail {updates}
+             accepted = p.accepted AND p.detail = excluded.detail, cause = excluded.cause, paths = excluded.paths
          WHERE p.kind <> '{KIND_PURGED}'"
     );
     let all: Vec<&String> = users.keys().collect();
@@ -268,7 +253,7 @@ pub(crate) async fn store(
 
 /// The users among `ids` whose problems say that their rows were never copied.
 pub(crate) async fn uncopied_user_ids(db: &Client, ids: &[String]) -> RetryableResult<BTreeSet<String>> {
-    let is_uncopied = ProblemColumnsSql::detect(db).await?.is_uncopied_sql();
+    let is_uncopied = is_uncopied_sql();
     let sql =
         format!("SELECT user_id FROM holdfast_move.problems WHERE user_id = ANY ($1) AND {is_uncopied}");
     let rows = db.query(&sql, &[&ids]).await?;
@@ -301,30 +286,20 @@ pub(crate) async fn store_vanished_user_problems(
     ids: &[&String],
     count: usize,
 ) -> RetryableResult<String> {
-    let [column, value, update] = match SetupVersion::detect(db).await? {
-        SetupVersion::Current => [
-            ", vanished".to_owned(),
-            format!(", {count}"),
-            format!(", vanished = {count}"),
-        ],
-        _ => Default::default(),
-    };
-    let sql = format!(
-        "INSERT INTO holdfast_move.problems (user_id, kind, detail {column}) SELECT unnest($1::text[]), $2, $3 {value}
-         ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail, accepted = false {update}"
-    );
+    let sql = "INSERT INTO holdfast_move.problems (user_id, kind, detail, vanished)
+               SELECT unnest($1::text[]), $2, $3, $4::bigint
+               ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, detail = excluded.detail,
+                   accepted = false, vanished = excluded.vanished";
     let detail = format!("{count} users have vanished from the view within a minute");
-    db.execute(&sql, &[&ids, &KIND_VANISHED, &detail]).await?;
+    let count = i64::try_from(count).unwrap_or(i64::MAX);
+    db.execute(sql, &[&ids, &KIND_VANISHED, &detail, &count]).await?;
     Ok(detail)
 }
 
 /// The highest count that [`store_vanished_user_problems`] has stored for one of these users, or 0.
 pub(crate) async fn stored_vanished_user_count(db: &Client, ids: &[&String]) -> RetryableResult<usize> {
-    let vanished = ProblemColumnsSql::detect(db).await?.vanished;
-    let sql = format!(
-        "SELECT coalesce(max({vanished}), 0) FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2"
-    );
-    let count: i64 = db.query_one(&sql, &[&ids, &KIND_VANISHED]).await?.get(0);
+    let sql = "SELECT coalesce(max(vanished), 0) FROM holdfast_move.problems WHERE user_id = ANY ($1) AND kind = $2";
+    let count: i64 = db.query_one(sql, &[&ids, &KIND_VANISHED]).await?.get(0);
     Ok(usize::try_from(count).unwrap_or(usize::MAX))
 }
 
@@ -336,9 +311,7 @@ pub(crate) async fn queue_retries(db: &Client) -> RetryableResult<()> {
         "INSERT INTO holdfast_move.queue (user_id)
          SELECT user_id FROM holdfast_move.problems WHERE kind IN ('collision', 'unreadable')
          AND NOT {} AND try_time < {NEVER_RETRY_TIME_SQL} ORDER BY try_time LIMIT 50",
-        ProblemColumnsSql::detect(db)
-            .await?
-            .has_cause_sql(ProblemCause::ViewFails)
+        ProblemCause::ViewFails.condition_sql()
     );
     Ok(db.batch_execute(&sql).await?)
 }
@@ -360,7 +333,7 @@ pub(crate) async fn accept(db: &Client, ids: &[String]) -> RetryableResult<Vec<S
                        RETURNING user_id, {} AND try_time = {NEVER_RETRY_TIME_SQL} AS may_be_newer)
          SELECT user_id, may_be_newer IS TRUE FROM unnest($1::text[]) user_id LEFT JOIN done USING (user_id)
          WHERE may_be_newer IS NOT FALSE",
-        ProblemColumnsSql::detect(db).await?.is_uncopied_sql()
+        is_uncopied_sql()
     );
     let warning = |row: &Row| match (row.get::<_, &str>(0), row.get(1)) {
         (id, true) => format!("warning: --accept names {id:?}: {STALE_ROW_WARNING}"),

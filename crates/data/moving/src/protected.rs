@@ -14,7 +14,7 @@ use tokio_postgres::{Client, Row};
 
 use crate::hidden::{self, PageRange};
 use crate::problems::{KIND_DIFFERS, Problem};
-use crate::released::{self, SetupVersion};
+use crate::released;
 use crate::session::Session;
 use crate::state::State;
 use crate::view::{User, Users};
@@ -96,7 +96,7 @@ pub(crate) async fn update_protected_list_from_problems(
     found: &[Problem],
     is_switched: bool,
 ) -> RetryableResult<()> {
-    if users.is_empty() || SetupVersion::detect(db).await? != SetupVersion::Current {
+    if users.is_empty() {
         return Ok(());
     }
     let found: BTreeMap<&String, &Problem> = found.iter().map(|one| (&one.user_id, one)).collect();
@@ -171,13 +171,13 @@ impl Session<'_> {
     }
 
     /// Fills the list of protected rows if it is incomplete, because a promoted standby has missed
-    /// the switch, or the setup was that of an earlier release. This must happen before any change
-    /// is passed to `put_back`.
+    /// the switch, or an earlier release has made the switch. This must happen before any change is
+    /// passed to `put_back`.
     pub(crate) async fn fill_protected_list(&self, state: &State) -> RetryableResult<()> {
         let Session {
             db, migration, view, ..
         } = self;
-        if state.is_listed != Some(false) {
+        if state.is_listed {
             return Ok(());
         }
         (migration.notify)("looking for rows that were never copied; replication waits until then");

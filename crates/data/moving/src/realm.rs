@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{Watch, v1};
-use holdfast_sinks::{Acknowledger, AttemptError};
+use holdfast_external::{Acknowledger, AttemptError};
 use holdfast_types::AccountId;
 use tokio_postgres::Client;
 
@@ -208,9 +208,7 @@ impl Move {
         state: &State,
         realm: &v1::Realm,
     ) -> RetryableResult<bool> {
-        let is_behind = state
-            .generation
-            .is_some_and(|known| generation(realm) >= known + 2);
+        let is_behind = generation(realm) >= state.generation + 2;
         if !is_behind
             || !is_mirror_of(realm, state)
             || is_switched(realm)
@@ -265,12 +263,8 @@ impl Move {
         match self.client.set_mirror(request, &self.call).await {
             Ok(set) => {
                 let generation = generation(&set.realm.unwrap_or_default());
-                if state.generation.is_some() {
-                    db.batch_execute(&format!(
-                        "UPDATE holdfast_move.state SET generation = {generation}"
-                    ))
-                    .await?;
-                }
+                let sql = format!("UPDATE holdfast_move.state SET generation = {generation}");
+                db.batch_execute(&sql).await?;
                 if !switched {
                     timeline::allow_writes(db).await?;
                 }

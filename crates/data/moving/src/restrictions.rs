@@ -15,7 +15,7 @@ use prost_types::Timestamp;
 
 use crate::RetryableResult;
 use crate::importer::{ImportResults, Importer};
-use crate::problems::{self, KIND_DIFFERS, ProblemColumnsSql};
+use crate::problems::{self, KIND_DIFFERS};
 use crate::queue;
 use crate::session::Session;
 use crate::view::{USERS_PER_PAGE, User, Users};
@@ -188,8 +188,7 @@ impl Session<'_> {
     /// The users whose stored problems have one of these paths.
     async fn users_with_differing_paths(&self, wanted: &[&str]) -> RetryableResult<Vec<String>> {
         let sql = format!(
-            "SELECT user_id FROM holdfast_move.problems WHERE kind = '{KIND_DIFFERS}' AND {} && $1::text[]",
-            ProblemColumnsSql::detect(self.db).await?.paths
+            "SELECT user_id FROM holdfast_move.problems WHERE kind = '{KIND_DIFFERS}' AND paths && $1::text[]"
         );
         let rows = self.db.query(&sql, &[&wanted]).await?;
         Ok(rows.iter().map(|row| row.get(0)).collect())

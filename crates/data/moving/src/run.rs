@@ -12,7 +12,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_sinks::{AttemptError, Error, ErrorKind, Outage};
+use holdfast_external::{AttemptError, Error, ErrorKind, Outage};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
@@ -20,8 +20,8 @@ pub(crate) use self::backward::cursor_has_reached;
 use self::forward::RecentDeletions;
 use crate::importer::Importer;
 use crate::queue::QueueBatch;
-use crate::released::{self, SetupVersion};
-use crate::session::{AdvisoryLock, CONVERSION_ID_PROTECTED_LIST_SUFFIX, Session};
+use crate::released;
+use crate::session::{AdvisoryLock, Session};
 use crate::state::{self, Phase, State};
 use crate::view::User;
 use crate::{
@@ -82,9 +82,6 @@ impl Move {
         };
         let mut db = without_retry(Box::pin(connect())).await?;
         without_retry(Box::pin(State::read(&db))).await?;
-        if without_retry(Box::pin(SetupVersion::detect(&db))).await? != SetupVersion::Current {
-            (self.notify)(released::OLD_SETUP_WARNING);
-        }
         let (mut outage, mut deletions) = (Outage::new(self.notify), RecentDeletions::default());
         loop {
             let began = Instant::now();
@@ -404,14 +401,7 @@ impl Session<'_> {
 
     /// Stores which mapping and rules this process uses. A change invalidates the verification.
     async fn store_conversion_id(&self) -> RetryableResult<()> {
-        let earlier = State::read(self.db).await?.conversion_id;
-        // A `run` of an earlier release has stored its problems without the column `cause`.
-        if self.setup == SetupVersion::Current
-            && earlier
-                .is_some_and(|conversion_id| !conversion_id.ends_with(CONVERSION_ID_PROTECTED_LIST_SUFFIX))
-        {
-            released::migrate_problems(self.db).await?;
-        }
+        released::migrate_problems(self.db, &State::read(self.db).await?).await?;
         let sql = "UPDATE holdfast_move.state SET reading = $1, readings = readings + 1
                    WHERE reading IS DISTINCT FROM $1";
         self.db.execute(sql, &[&self.conversion_id()]).await?;

@@ -4,12 +4,12 @@
 //! nothing more in the source.
 
 use holdfast_client::v1;
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 use crate::ids::IdColumnCheck;
-use crate::released::SetupVersion;
+use crate::released::MIGRATED_SUFFIX;
 use crate::view::View;
 use crate::{Move, RetryableResult, catalog, pooler, refusal};
 
@@ -42,7 +42,6 @@ pub(crate) struct Session<'m> {
     pub(crate) migration: &'m Move,
     pub(crate) db: &'m Client,
     pub(crate) view: View,
-    pub(crate) setup: SetupVersion,
 }
 
 impl Move {
@@ -109,25 +108,15 @@ impl Move {
             migration: self,
             db,
             view: View::open(db, &self.settings, rules).await?,
-            setup: SetupVersion::detect(db).await?,
         })
     }
 }
-
-/// A suffix of the [conversion ID](Session::conversion_id). It shows that the command maintains the
-/// list of protected rows.
-pub(crate) const CONVERSION_ID_PROTECTED_LIST_SUFFIX: &str = " listing";
 
 impl Session<'_> {
     /// Identifies how this command converts rows. A verification counts only if `run` has the same
     /// ID.
     pub(crate) fn conversion_id(&self) -> String {
-        let lists = if self.setup == SetupVersion::Current {
-            CONVERSION_ID_PROTECTED_LIST_SUFFIX
-        } else {
-            ""
-        };
-        format!("{}{lists}", self.view.conversion_id)
+        format!("{}{MIGRATED_SUFFIX}", self.view.conversion_id)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU32};
 use std::path::{Path, PathBuf};
 
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use serde::Deserialize;
 
 use crate::restrictions;

@@ -11,13 +11,12 @@ use holdfast_client::v1::AccountState::{Active, Suspended};
 use holdfast_client::v1::add_restriction_request::End;
 use holdfast_client::v1::credential::Value::PasswordHash;
 use holdfast_client::{ImportEvent, ImportOptions, new_request_id, v1};
-use holdfast_sinks::{AttemptError, Error};
+use holdfast_external::{AttemptError, Error};
 use prost_types::Timestamp;
 
 use crate::importer::Importer;
 use crate::problems::{self, OpenProblems, Problem};
 use crate::protected::ProtectionReason;
-use crate::released::SetupVersion;
 use crate::session::{Session, require_run_command_connected};
 use crate::state::{Phase, State};
 use crate::status::POSITION_LOST_MESSAGE;
@@ -264,10 +263,6 @@ impl Session<'_> {
         state: &State,
     ) -> RetryableResult<(v1::ImportItem, ProtectionReason)> {
         let Session { db, view, .. } = self;
-        if self.setup != SetupVersion::Current {
-            let hint = "run the SQL of `holdfast move setup` again";
-            return Err(refusal("the setup is that of an earlier release", hint));
-        }
         if state.phase != Phase::Switched {
             let hint = "while the source takes them, fix the row, and `run` copies it";
             return Err(refusal("Holdfast does not take the writes", hint));

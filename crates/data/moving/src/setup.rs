@@ -1,8 +1,8 @@
 //! The SQL that prepares the source. PostgreSQL itself quotes all names in it.
 
 use holdfast_client::v1;
+use holdfast_external::Error;
 use holdfast_formats::providers::{self, Mapping};
-use holdfast_sinks::Error;
 use tokio_postgres::Client;
 
 use crate::ids::IdColumnCheck;

@@ -1,6 +1,6 @@
 //! The row `holdfast_move.state`, which stores the phase and the progress of the move.
 
-use holdfast_sinks::{AttemptError, Error};
+use holdfast_external::{AttemptError, Error};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -63,13 +63,12 @@ pub(crate) struct State {
     pub(crate) conversion_changes: u64,
     pub(crate) verify_time: Option<String>,
     pub(crate) verified_with: Option<String>,
-    /// The last replicated change, which reveals a rewound cluster. `None`: the table lacks the
-    /// column.
-    pub(crate) witness: Option<String>,
-    /// The mirror's last known generation. `None`: the table lacks the column.
-    pub(crate) generation: Option<u64>,
-    /// Whether the list of protected rows is complete. `None`: the table lacks the column.
-    pub(crate) is_listed: Option<bool>,
+    /// The last replicated change, which reveals a rewound cluster.
+    pub(crate) witness: String,
+    /// The mirror's last known generation.
+    pub(crate) generation: u64,
+    /// Whether the list of protected rows is complete.
+    pub(crate) is_listed: bool,
     /// The source has all of Holdfast's changes before this time. `None` during a snapshot.
     pub(crate) complete_time: Option<String>,
     /// The position in the change feed. `None`: it is lost. Empty: a snapshot must be read first.
@@ -80,9 +79,12 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// Reads the state. Fails if the setup is outdated, so each command calls this before it changes
+    /// anything.
     pub(crate) async fn read(db: &Client) -> RetryableResult<Self> {
-        let sql =
-            "SELECT to_json(s)::text, feed_cursor, (deadline <= now()) IS TRUE FROM holdfast_move.state s";
+        let sql = "SELECT to_json(s)::text, feed_cursor, (deadline <= now()) IS TRUE,
+                          to_regclass('holdfast_move.protected') IS NULL
+                   FROM holdfast_move.state s";
         let row = db.query_one(sql, &[]).await.map_err(|error| match error.code() {
             Some(&SqlState::UNDEFINED_TABLE) => refusal(
                 "this database has no move",
@@ -90,6 +92,13 @@ impl State {
             ),
             _ => error.into(),
         })?;
+        if row.get(3) {
+            return Err(refusal(
+                "the setup in this database is that of an earlier release, so nothing was changed",
+                "as the owner of the tables, run the SQL that `holdfast move setup` prints again; it keeps the \
+                 state of the move. Then repeat this command",
+            ));
+        }
         let state = serde_json::from_str(row.get(0));
         let state = state.map_err(|why| Error::invalid(format!("holdfast_move.state: {why}")))?;
         Ok(State {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use holdfast_client::v1;
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use serde::Serialize;
 
-use crate::problems::{OpenProblems, Problem, ProblemColumnsSql};
+use crate::problems::{OpenProblems, Problem, is_accepted_sql};
 use crate::session::{Session, is_run_command_connected};
 use crate::state::{Phase, State};
 use crate::{Move, RetryableResult, catalog, message_with_hint, realm, timeline, without_retry};
@@ -83,7 +83,7 @@ impl Move {
             obstacles.splice(..0, fence_fault.clone());
             let awaits_run = timeline::refuses_writes(&db).await?;
             obstacles.extend(awaits_run.then(|| timeline::WRITES_REFUSED_MESSAGE.to_owned()));
-            let is_accepted = ProblemColumnsSql::detect(&db).await?.is_accepted_sql();
+            let is_accepted = is_accepted_sql();
             let sql = format!("SELECT count(*), coalesce(extract(epoch FROM clock_timestamp() - min(queue_time)), 0)::float8,
                               (SELECT count(*) FROM holdfast_move.problems WHERE {is_accepted})
                        FROM holdfast_move.queue");

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use holdfast_client::v1;
-use holdfast_sinks::{AttemptError, Error};
+use holdfast_external::{AttemptError, Error};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
+use crate::released;
 use crate::session::{AdvisoryLock, require_run_command_connected};
 use crate::state::{Phase, State, fence_lock_timeout_error};
 use crate::status::POSITION_LOST_MESSAGE;
@@ -230,6 +231,7 @@ impl Move {
         let db = self.connect().await?;
         AdvisoryLock::Step.take(&db).await?;
         let state = State::read(&db).await?;
+        released::migrate_problems(&db, &state).await?;
         for warning in problems::accept(&db, accept).await? {
             (self.notify)(&warning);
         }

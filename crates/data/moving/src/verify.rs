@@ -8,12 +8,11 @@ use std::collections::BTreeMap;
 
 use futures::TryStreamExt;
 use holdfast_client::v1;
-use holdfast_sinks::Error;
+use holdfast_external::Error;
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::problems::{self, OpenProblems, Problem};
-use crate::released::SetupVersion;
 use crate::run::cursor_has_reached;
 use crate::session::{Session, require_run_command_connected};
 use crate::state::{Phase, State};
@@ -56,7 +55,7 @@ impl Move {
             }
             session.await_replication().await?;
             let State { epoch, phase, .. } = State::read(&db).await?;
-            let listing_epoch = (session.setup == SetupVersion::Current && phase == Phase::Mirroring).then_some(epoch);
+            let listing_epoch = (phase == Phase::Mirroring).then_some(epoch);
             queue::add_users_with_problems(&db, !repair).await?;
             let (rows, accounts) = (
                 session.compare_rows(repair, listing_epoch, progress),

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_client::v1;
+use holdfast_external::{AttemptError, Error, ErrorKind};
 use holdfast_formats::providers::{self, ConvertedSourceRow, Mapping};
-use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use tokio::time::Instant;
 use tokio_postgres::types::{Kind, Type};
 use tokio_postgres::{Client, Row};

@@ -7,14 +7,11 @@ use holdfast_accounts::LOCKOUT_REASON;
 use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Active, Deleted, Suspended};
 use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted, Updated};
-use holdfast_sinks::AttemptError;
+use holdfast_external::AttemptError;
 use tokio_postgres::Client;
 
-use crate::problems::{
-    self, KIND_DIFFERS, KIND_UNREADABLE, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql,
-};
-use crate::protected::{self, ProtectionReason, ProtectionsByUser, RowProtection};
-use crate::released::SetupVersion;
+use crate::problems::{self, KIND_DIFFERS, KIND_UNREADABLE, NEVER_RETRY_TIME_SQL, Problem, ProblemCause};
+use crate::protected::{self, ProtectionReason, ProtectionsByUser};
 use crate::session::Session;
 use crate::view::{User, Users};
 use crate::{RetryableResult, restrictions};
@@ -42,9 +39,7 @@ pub(crate) async fn reopen_problems(
          INSERT INTO holdfast_move.problems (user_id, kind, detail, try_time)
          SELECT DISTINCT unnest($2::text[]), $3::text, $4::text, {NEVER_RETRY_TIME_SQL}
          ON CONFLICT (user_id) DO UPDATE SET kind = excluded.kind, accepted = false, try_time = {NEVER_RETRY_TIME_SQL}",
-        ProblemColumnsSql::detect(db)
-            .await?
-            .has_cause_sql(ProblemCause::BecameUnreadable)
+        ProblemCause::BecameUnreadable.condition_sql()
     );
     db.execute(
         &sql,
@@ -95,7 +90,7 @@ impl Session<'_> {
             return Ok(());
         }
         let mut ids: Vec<String> = found.iter().map(|one| one.user_id.clone()).collect();
-        let unread = match is_switched && self.setup == SetupVersion::Current {
+        let unread = match is_switched {
             true => {
                 ids.retain(|id| users[id].has_row());
                 protected::read_protections(self.db, &ids)
@@ -196,14 +191,6 @@ impl Session<'_> {
     ) -> RetryableResult<ProtectionsByUser> {
         if changes.is_empty() {
             return Ok(ProtectionsByUser::new());
-        }
-        if self.setup != SetupVersion::Current {
-            let guessed = Box::pin(self.infer_protected_users(changes)).await?;
-            let listed = RowProtection {
-                reason: ProtectionReason::Uncopied,
-                settled: None,
-            };
-            return Ok(guessed.into_iter().map(|id| (id, listed)).collect());
         }
         let ids: Vec<String> = changes.iter().map(|change| self.source_user_id(change)).collect();
         let mut protected = protected::read_protections(self.db, &ids).await?;

@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf, absolute};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_external::{Error, ErrorKind};
 use holdfast_formats::files::{self, beside, is_same_file};
-
-use crate::{Error, ErrorKind};
 
 /// The prefix of the cursor file's line with the name of a snapshot.
 const SNAPSHOT_LINE_PREFIX: &str = "\nsnapshot ";

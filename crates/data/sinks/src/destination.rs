@@ -4,13 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_client::v1;
+use holdfast_external::{Address, Error, Notify, read_password_file};
 
-use crate::Error;
-use crate::address::{Address, read_password_file};
 use crate::encoding::ChangeFormat;
 use crate::nats::NatsSink;
 use crate::postgres::PostgresSink;
-use crate::sink::{Notify, Sink};
+use crate::sink::Sink;
 
 /// A NATS or PostgreSQL server that changes are written to. It is not connected yet.
 pub struct Destination {

@@ -1,10 +1,9 @@
 //! The forms in which a change is written.
 
 use holdfast_client::v1;
+use holdfast_external::{Error, ErrorKind};
 use holdfast_formats::json::ChangeJson;
 use serde::Serialize;
-
-use crate::{Error, ErrorKind};
 
 /// The text that a change's line begins with, for each [`ChangeFormat`].
 pub(crate) const CHANGE_LINE_PREFIXES: [&[u8]; 2] = [b"{\"account_id\":", b"{\"specversion\":"];
@@ -23,7 +22,7 @@ pub enum ChangeFormat {
 /// account and revision.
 #[derive(Debug, Clone, Default)]
 pub struct Origin {
-    /// The cluster's id. Empty if the node has release 0.2.0.
+    /// The cluster's id.
     pub cluster_id: String,
     /// A unique name for the snapshot with which the stream began.
     pub snapshot: String,
@@ -142,10 +141,7 @@ struct CloudEvent {
 impl CloudEvent {
     fn new(item: OutgoingChange, origin: &Origin) -> Self {
         let realm = item.change.name.split("/accounts/").next().unwrap_or_default();
-        let source = match origin.cluster_id.as_str() {
-            "" => format!("//holdfast/{realm}"),
-            cluster => format!("//holdfast/{realm}?cluster={cluster}"),
-        };
+        let source = format!("//holdfast/{realm}?cluster={}", origin.cluster_id);
         let suffix = origin.unique_change_id_suffix(&item.change);
         let data = ChangePayload::from(item);
         let change = &data.change;

@@ -4,11 +4,12 @@
 //! are its batches.
 
 use holdfast_client::{ClientError, Outcome, Watch, v1};
+use holdfast_external::Notify;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tonic::Code;
 
-use crate::sink::{Batch, Notify};
+use crate::sink::Batch;
 
 /// The maximum number of change feed messages in the queue, and in one batch. Each message has at
 /// most about 256 KiB.
@@ -48,6 +49,9 @@ impl ReadAheadFeed {
         let mut batch = Batch::default();
         batch.origin.snapshot.clone_from(&self.snapshot);
         for message in messages {
+            if message.cluster_id.is_empty() {
+                return Err(ClientError::server_too_old("the changes name no cluster"));
+            }
             batch.changes.extend(message.changes);
             batch.cursor = message.cursor.to_vec();
             batch.complete_time = message.complete_time;

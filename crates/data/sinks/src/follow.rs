@@ -2,13 +2,12 @@
 
 use holdfast_client::v1::watch_accounts_request::Start;
 use holdfast_client::{CallOptions, Client, ClientError, v1};
+use holdfast_external::{Acknowledger, Error, ErrorKind, Notify};
 
-use crate::acknowledge::Acknowledger;
 use crate::cursor::CursorFile;
 use crate::encoding::new_unique_name;
 use crate::feed::ReadAheadFeed;
-use crate::sink::{Notify, RefusedCursor, Sink, Written};
-use crate::{Error, ErrorKind};
+use crate::sink::{RefusedCursor, Sink, Written};
 
 /// Writes the changes that `request` asks for to `sink`, until its reader wants no more.
 ///

@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use holdfast_external::{Error, ErrorKind, Notify};
 use holdfast_formats::files;
 use serde::de::IgnoredAny;
 
 use crate::cursor::lock_exclusively;
 use crate::encoding::{CHANGE_LINE_PREFIXES, ChangeFormat};
-use crate::sink::{Batch, Notify, Sink, Written};
-use crate::{Error, ErrorKind};
+use crate::sink::{Batch, Sink, Written};
 
 /// The number of bytes at the start of a line that identify it as a change.
 const LINE_PREFIX_BYTES: u64 = 16;

@@ -26,15 +26,14 @@ use async_nats::jetstream::{self, Context, ErrorCode};
 use async_trait::async_trait;
 use futures::future::join_all;
 use holdfast_client::v1;
+use holdfast_external::{Address, AttemptError, Error, ErrorKind, Notify, Outage};
 
 use self::connection::{check_subject, connect};
 use self::erase::PurgeMessage;
-use crate::address::Address;
 use crate::destination::Options;
 use crate::encoding::{ChangeFormat, Origin, OutgoingChange, new_unique_name};
-use crate::outage::{self, AttemptError, Outage};
-use crate::sink::{Batch, Notify, Sink, Written};
-use crate::{Error, ErrorKind};
+use crate::opening;
+use crate::sink::{Batch, Sink, Written};
 
 /// Maximum number of changes that await their acknowledgement.
 const UNACKNOWLEDGED_CHANGES_MAX: usize = 256;
@@ -114,7 +113,7 @@ impl NatsSink {
         });
         let hosts = address.hosts.split(',');
         let servers: Vec<String> = hosts.map(|host| format!("{}://{host}", address.scheme)).collect();
-        let context = outage::retry_first_connect(&name, connect_timeout, notify, || {
+        let context = opening::retry_first_connect(&name, connect_timeout, notify, || {
             connect(login.clone(), &servers, &subjects, wanted.as_deref(), notify)
         })
         .await?;
@@ -198,7 +197,7 @@ impl NatsSink {
                 Ok(()) => return Ok(()),
                 Err(AttemptError::Passing(why)) => self.wait_for_reconnect(&why).await?,
                 Err(AttemptError::Lasting(error)) => {
-                    return Err(outage::add_destination_name(&self.name, error));
+                    return Err(opening::add_destination_name(&self.name, error));
                 }
             }
         }

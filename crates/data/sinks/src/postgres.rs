@@ -9,33 +9,29 @@
 //! process writes to the table.
 
 mod rows;
-pub(crate) mod server;
 mod table;
-mod tls;
 
 use std::time::Duration;
 
 use async_trait::async_trait;
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_external::{Address, AttemptError, Error, ErrorKind, Notify, Outage, PostgresServer};
 use holdfast_wire::convert::changes;
 use tokio_postgres::Client;
 
 use self::rows::RowChanges;
-use self::server::Server;
 use self::table::{CursorUpdate, Table};
-use crate::address::Address;
 use crate::destination::Options;
-use crate::outage::{self, AttemptError, Outage};
-use crate::sink::{Batch, Notify, RefusedCursor, Sink, Written};
-use crate::{Error, ErrorKind};
+use crate::opening;
+use crate::sink::{Batch, RefusedCursor, Sink, Written};
 
 /// The timeout of a transaction, which may wait for a lock.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A sink that keeps a PostgreSQL table equal to the accounts.
 pub(crate) struct PostgresSink {
-    server: Server,
+    server: PostgresServer,
     table: Table,
     /// Only accounts in these states have a row. Empty: all that are not purged.
     states: Vec<v1::AccountState>,
@@ -66,11 +62,12 @@ impl PostgresSink {
         } = options;
         let table = address.take_option("table")?;
         let table = Table::parse(table.as_deref().unwrap_or("accounts"))?;
-        let server = Server::with_pg_environment(address, password)?;
-        let (connection, cursor) = outage::retry_first_connect(&server.name, connect_timeout, notify, || {
-            connect_and_prepare(&server, &table)
-        })
-        .await?;
+        let server = PostgresServer::with_pg_environment(address, password)?;
+        let (connection, cursor) =
+            opening::retry_first_connect(&server.name, connect_timeout, notify, || {
+                connect_and_prepare(&server, &table)
+            })
+            .await?;
         Ok(PostgresSink {
             server,
             table,
@@ -173,7 +170,7 @@ impl Sink for PostgresSink {
             let why = match ended {
                 Ok(Ok(written)) => break written,
                 Ok(Err(AttemptError::Lasting(failure))) => {
-                    return Err(outage::add_destination_name(&self.server.name, failure));
+                    return Err(opening::add_destination_name(&self.server.name, failure));
                 }
                 Ok(Err(AttemptError::Passing(why))) => why,
                 Err(_) => format!("a transaction took more than {} s", TRANSACTION_TIMEOUT.as_secs()),
@@ -210,7 +207,10 @@ impl Sink for PostgresSink {
 }
 
 /// Connects, prepares the table and reads its position.
-async fn connect_and_prepare(server: &Server, table: &Table) -> Result<(Client, Vec<u8>), AttemptError> {
+async fn connect_and_prepare(
+    server: &PostgresServer,
+    table: &Table,
+) -> Result<(Client, Vec<u8>), AttemptError> {
     let mut client = server.connect().await?;
     let cursor = table.prepare(&mut client).await?;
     Ok((client, cursor))

@@ -1,10 +1,11 @@
 //! Filters changes by caller, actor or import, and stops at a given time. The filter runs in the
-//! client, so it works with nodes of any release.
+//! client.
 
 use async_trait::async_trait;
+use holdfast_external::Error;
 use prost_types::Timestamp;
 
-use crate::{Batch, Error, Lines, Sink, Written};
+use crate::{Batch, Lines, Sink, Written};
 
 /// Writes only the changes that meet all conditions that are set.
 pub struct Selection {

@@ -3,12 +3,9 @@
 use async_trait::async_trait;
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_external::Error;
 
-use crate::Error;
 use crate::encoding::Origin;
-
-/// Shows a line to the user, for example that a server is down and the sink waits for it.
-pub type Notify = fn(&str);
 
 /// An open destination of changes.
 #[async_trait]

@@ -1,4 +1,4 @@
-//! The exit codes for the errors of formats and sinks.
+//! The exit codes for the errors of formats, sinks and moves.
 
 use super::{Exit, Failure};
 
@@ -14,9 +14,9 @@ impl From<holdfast_formats::Error> for Failure {
     }
 }
 
-impl From<holdfast_sinks::Error> for Failure {
-    fn from(error: holdfast_sinks::Error) -> Self {
-        use holdfast_sinks::ErrorKind;
+impl From<holdfast_external::Error> for Failure {
+    fn from(error: holdfast_external::Error) -> Self {
+        use holdfast_external::ErrorKind;
         let exit = match error.kind {
             ErrorKind::Cluster(cause) => return Failure::from(*cause).with_library_hint(error.hint),
             ErrorKind::Invalid => Exit::Usage,
@@ -41,7 +41,7 @@ impl Failure {
 #[cfg(test)]
 mod tests {
     use holdfast_client::{ClientError, Outcome};
-    use holdfast_sinks::{Error, ErrorKind};
+    use holdfast_external::{Error, ErrorKind};
     use tonic::Code;
 
     use super::*;

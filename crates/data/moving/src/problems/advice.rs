@@ -35,8 +35,7 @@ pub(super) fn advice(kind: &str, paths: &[String], is_switched: bool) -> String 
 }
 
 fn advice_after_switch(paths: &[String]) -> String {
-    // With the setup of an earlier release, a path is parsed from the problem's description, so
-    // other text may follow it.
+    // The paths of a migrated problem come from its description, so other text may follow one.
     let has = |wanted: &str| paths.iter().any(|path| path.split(';').next() == Some(wanted));
     let to_accept: Vec<&String> = paths.iter().filter(|path| *path != BAN_CODE_PATH).collect();
     if has(MISSING_ACCOUNT_PSEUDO_PATH) {

@@ -8,8 +8,8 @@ use tokio_postgres::{Client, Row};
 
 use super::advice::advice;
 use super::{
-    KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, ProblemColumnsSql, STALE_ROW_WARNING,
-    retry_collisions,
+    KIND_DIFFERS, NEVER_RETRY_TIME_SQL, Problem, ProblemCause, STALE_ROW_WARNING, is_accepted_sql,
+    is_uncopied_sql, retry_collisions,
 };
 use crate::{POLL_INTERVAL, RetryableResult, refusal};
 
@@ -29,31 +29,26 @@ pub(crate) struct OpenProblems {
 
 impl OpenProblems {
     pub(crate) async fn read(db: &Client, accept: &[String]) -> RetryableResult<Self> {
-        let condition = format!("NOT {}", ProblemColumnsSql::detect(db).await?.is_accepted_sql());
+        let condition = format!("NOT {}", is_accepted_sql());
         OpenProblems::select(db, &condition, &[&accept]).await
     }
 
     /// The open problems that were first found no later than `time`.
     async fn read_found_before(db: &Client, accept: &[String], time: SystemTime) -> RetryableResult<Self> {
-        let is_accepted = ProblemColumnsSql::detect(db).await?.is_accepted_sql();
+        let is_accepted = is_accepted_sql();
         let condition = format!("NOT {is_accepted} AND (find_time > $2) IS NOT TRUE");
         OpenProblems::select(db, &condition, &[&accept, &time]).await
     }
 
     /// The open problem of one user.
     pub(crate) async fn read_for_user(db: &Client, accept: &[String], id: &str) -> RetryableResult<Self> {
-        let condition = format!(
-            "NOT {} AND user_id = $2",
-            ProblemColumnsSql::detect(db).await?.is_accepted_sql()
-        );
+        let condition = format!("NOT {} AND user_id = $2", is_accepted_sql());
         OpenProblems::select(db, &condition, &[&accept, &id]).await
     }
 
     /// The open problems in which the account may be newer than the row.
     pub(crate) async fn read_where_account_may_be_newer(db: &Client) -> RetryableResult<Self> {
-        let is_merged = ProblemColumnsSql::detect(db)
-            .await?
-            .has_cause_sql(ProblemCause::Merged);
+        let is_merged = ProblemCause::Merged.condition_sql();
         let condition = format!(
             "NOT accepted AND (kind = '{KIND_DIFFERS}' OR try_time = {NEVER_RETRY_TIME_SQL} OR {is_merged})"
         );
@@ -61,15 +56,13 @@ impl OpenProblems {
     }
 
     async fn select(db: &Client, condition: &str, values: &[&(dyn ToSql + Sync)]) -> RetryableResult<Self> {
-        let facts = ProblemColumnsSql::detect(db).await?;
         let sql = format!(
             "SELECT user_id, kind, detail || CASE WHEN {} AND try_time = {NEVER_RETRY_TIME_SQL}
                     THEN '; {STALE_ROW_WARNING}' ELSE '' END,
-                    count(*) OVER (), coalesce({}, '{{}}'),
+                    count(*) OVER (), coalesce(paths, '{{}}'),
                     (SELECT phase IN ('opening', 'switched', 'closing') FROM holdfast_move.state)
              FROM holdfast_move.problems WHERE {condition} ORDER BY user_id LIMIT {SHOWN_PROBLEMS_MAX}",
-            facts.is_uncopied_sql(),
-            facts.paths
+            is_uncopied_sql()
         );
         let rows = db.query(&sql, values).await?;
         let problem = |row: &Row| Problem {

@@ -10,8 +10,8 @@ use std::time::Instant;
 use futures::{FutureExt, StreamExt, stream};
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_external::{Acknowledger, AttemptError, Error, ErrorKind};
 use holdfast_formats::json::{account_id, time_text};
-use holdfast_sinks::{Acknowledger, AttemptError, Error, ErrorKind};
 use holdfast_wire::convert::changes;
 
 use super::PeriodicChecks;
@@ -20,7 +20,6 @@ use crate::importer::Importer;
 use crate::problems::{self, OpenProblems};
 use crate::put_back::{self, PutBackStatement};
 use crate::queue;
-use crate::released::{InactiveUsersUpdate, SetupVersion};
 use crate::session::Session;
 use crate::state::{Phase, State};
 use crate::view::User;
@@ -56,9 +55,7 @@ pub(crate) fn cursor_has_reached(cursor: &[u8], goal: &[u8]) -> bool {
 impl Session<'_> {
     pub(crate) async fn replicate_to_source(&self, state: &State) -> RetryableResult<()> {
         self.store_conversion_id().await?;
-        if self.setup == SetupVersion::Current {
-            Box::pin(self.fill_protected_list(state)).await?;
-        }
+        Box::pin(self.fill_protected_list(state)).await?;
         if state.phase == Phase::Switched {
             self.queue_users_with_differing_bans().await?;
         }
@@ -189,7 +186,6 @@ impl Session<'_> {
             .collect();
         let [changed, withheld] =
             [&message.changes, &withheld].map(|changes| self.users_with_non_automatic_changes(changes));
-        let inactive_update = InactiveUsersUpdate::from_changes(self, &message.changes);
         let calls = Box::pin(put_back.build_arguments(self, message.changes)).await?;
         db.batch_execute(put_back::BEGIN_BYPASSING_FENCE).await?;
         let sql = "UPDATE holdfast_move.state SET feed_cursor = $2, complete_time = $3::text::timestamptz
@@ -198,16 +194,12 @@ impl Session<'_> {
             return Ok(db.batch_execute("ROLLBACK").await?);
         }
         put_back.call(db, &calls).await?;
-        match self.setup {
-            SetupVersion::Current => protected::update_protected_list(db, &reasons, &ids).await?,
-            SetupVersion::Release5 => inactive_update.store(db).await?,
-            SetupVersion::Release4 => {}
-        }
+        protected::update_protected_list(db, &reasons, &ids).await?;
         // Queue all these users for a comparison. The triggers have queued only those whose rows
         // were written.
         queue::add(db, &ids, true).await?;
         withheld::reopen_problems(db, &changed, &withheld).await?;
-        self.store_last_change(state, last).await?;
+        self.store_last_change(last).await?;
         db.batch_execute("COMMIT").await?;
         if time.is_some() {
             acknowledger.committed(cursor);

@@ -17,7 +17,6 @@ use super::rewind::{FEED_IDLE_MAX, LastReplicatedChange};
 use crate::importer::Importer;
 use crate::problems::{self, KIND_COLLISION, OpenProblems, Problem};
 use crate::queue;
-use crate::released::SetupVersion;
 use crate::session::Session;
 use crate::state::{self, Phase, State};
 use crate::view::{Page, User, Users};
@@ -234,7 +233,7 @@ impl ForwardReplicator<'_> {
             .filter(|result| result.code == 0)
             .max_by_key(|result| result.index);
         self.session
-            .store_last_change(state, last.map(LastReplicatedChange::of_result))
+            .store_last_change(last.map(LastReplicatedChange::of_result))
             .await?;
         let mut found = problems::from_results(users, &results);
         let mut to_restrict = Users::new();
@@ -347,9 +346,7 @@ impl ForwardReplicator<'_> {
         let end = migration.end_of_feed().await?;
         let sql = "UPDATE holdfast_move.state SET complete_time = $1::text::timestamptz";
         db.execute(sql, &[&end.complete_time.map(time_text)]).await?;
-        if self.session.setup == SetupVersion::Current {
-            protected::mark_protected_list_complete(db, &state).await?;
-        }
+        protected::mark_protected_list_complete(db, &state).await?;
         (state.cursor, state.note) = (Some(end.cursor.to_vec()), None);
         state.enter_phase(db, Phase::Opening, None).await
     }

@@ -9,13 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_client::v1;
 use holdfast_client::v1::ChangeKind::{Created, DeletionRequested, MergeUndone, Merged, Purged, Undeleted};
+use holdfast_external::Error;
 use holdfast_formats::json;
-use holdfast_sinks::Error;
 use prost_types::Timestamp;
 
 use crate::RetryableResult;
 use crate::importer::ImportResults;
-use crate::problems::{self, KIND_DIFFERS, ProblemColumnsSql};
+use crate::problems::{self, KIND_DIFFERS};
 use crate::session::Session;
 use crate::view::Users;
 
@@ -102,10 +102,9 @@ impl Session<'_> {
         &self,
         ids: &[&String],
     ) -> RetryableResult<BTreeMap<String, (bool, Vec<String>)>> {
-        let facts = ProblemColumnsSql::detect(self.db).await?;
-        let (is_uncopied, paths) = (facts.is_uncopied_sql(), facts.paths);
+        let is_uncopied = problems::is_uncopied_sql();
         let sql = format!(
-            "SELECT user_id, {is_uncopied}, coalesce({paths}, '{{}}') FROM holdfast_move.problems
+            "SELECT user_id, {is_uncopied}, coalesce(paths, '{{}}') FROM holdfast_move.problems
              WHERE user_id = ANY ($1) AND (accepted OR {is_uncopied})"
         );
         let rows = self.db.query(&sql, &[&ids]).await?;

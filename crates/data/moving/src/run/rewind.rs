@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use holdfast_client::v1;
 use holdfast_client::v1::watch_accounts_request::Start;
+use holdfast_external::{AttemptError, Error, ErrorKind};
 use holdfast_formats::json::{self, time_text};
-use holdfast_sinks::{AttemptError, Error, ErrorKind};
 use prost_types::Timestamp;
 
 use super::cursor_has_reached;
@@ -50,11 +50,7 @@ impl LastReplicatedChange {
     /// The last replicated change that `state` stores, unless it belongs to an earlier target
     /// cluster.
     fn from_state(state: &State) -> Option<Self> {
-        let mut words = state
-            .witness
-            .as_ref()?
-            .strip_suffix(state.target.as_ref()?)?
-            .split(' ');
+        let mut words = state.witness.strip_suffix(state.target.as_ref()?)?.split(' ');
         Some(LastReplicatedChange {
             name: words.next()?.to_owned(),
             revision: words.next()?.parse().ok()?,
@@ -64,13 +60,8 @@ impl LastReplicatedChange {
 }
 
 impl Session<'_> {
-    pub(super) async fn store_last_change(
-        &self,
-        state: &State,
-        last: Option<LastReplicatedChange>,
-    ) -> RetryableResult<()> {
-        if let Some(LastReplicatedChange { name, revision, time }) = last.filter(|_| state.witness.is_some())
-        {
+    pub(super) async fn store_last_change(&self, last: Option<LastReplicatedChange>) -> RetryableResult<()> {
+        if let Some(LastReplicatedChange { name, revision, time }) = last {
             let sql = "UPDATE holdfast_move.state SET witness = $1 || target";
             self.db
                 .execute(sql, &[&format!("{name} {revision} {time} ")])
@@ -93,15 +84,9 @@ impl Session<'_> {
 
     /// Invalidates the verification and the cursor, and fails with a transient error.
     pub(super) async fn invalidate_verification_and_cursor(&self) -> RetryableResult<()> {
-        let clear = State::read(self.db)
-            .await?
-            .witness
-            .map_or("", |_| ", witness = ''");
-        let sql = format!(
-            "UPDATE holdfast_move.state SET verified_with = NULL, readings = readings + 1,
-             epoch = epoch + (feed_cursor IS NOT NULL)::int, feed_cursor = NULL {clear}"
-        );
-        self.db.batch_execute(&sql).await?;
+        let sql = "UPDATE holdfast_move.state SET verified_with = NULL, readings = readings + 1,
+                   epoch = epoch + (feed_cursor IS NOT NULL)::int, feed_cursor = NULL, witness = ''";
+        self.db.batch_execute(sql).await?;
         let why = "Holdfast has gone back in time, as after a start from a disk snapshot; `holdfast move verify` \
                    names the users that differ";
         // Warn here, because `run` reports only the first failure of an outage, and that was the

@@ -5,11 +5,7 @@ use std::time::Duration;
 use async_nats::jetstream::context::{CreateStreamErrorKind, GetStreamByNameErrorKind};
 use async_nats::jetstream::{self, Context, stream};
 use async_nats::{ConnectError, ConnectErrorKind, ConnectOptions};
-
-use crate::address::Address;
-use crate::outage::AttemptError;
-use crate::sink::Notify;
-use crate::{Error, ErrorKind};
+use holdfast_external::{Address, AttemptError, Error, ErrorKind, Notify};
 
 /// The duplicate window of a stream that this command creates: how long the server keeps message
 /// ids in memory.

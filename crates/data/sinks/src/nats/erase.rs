@@ -16,11 +16,9 @@ use std::collections::BTreeSet;
 use async_nats::jetstream::stream::{DeleteMessageErrorKind, RawMessageErrorKind, Stream};
 use async_nats::jetstream::{self, ErrorCode};
 use holdfast_client::v1;
+use holdfast_external::{AttemptError, Error};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-
-use crate::Error;
-use crate::outage::AttemptError;
 
 /// The characters that are percent-encoded in an ID, because `.` and `*` have a special meaning in
 /// a NATS subject.

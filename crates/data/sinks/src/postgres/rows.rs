@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use holdfast_client::v1;
+use holdfast_external::{Error, ErrorKind};
 use holdfast_formats::json::AccountJson;
 use serde_json::Value;
-
-use crate::{Error, ErrorKind};
 
 /// The accounts that a batch of changes has altered, in their state after the last change.
 #[derive(Debug, PartialEq)]

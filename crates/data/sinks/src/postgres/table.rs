@@ -1,11 +1,10 @@
 //! The table of accounts, and the table with its cursor.
 
+use holdfast_external::{AttemptError, Error};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Transaction};
 
 use super::rows::RowChanges;
-use crate::Error;
-use crate::outage::AttemptError;
 
 /// The table that holds the cursors of all tables of accounts in the same schema.
 const CURSOR_TABLE: &str = "holdfast_cursors";

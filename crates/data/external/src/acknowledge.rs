@@ -7,10 +7,8 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use holdfast_client::{CallOptions, Client, ClientError, Outcome, v1};
-use tonic::Code;
 
-use crate::sink::Notify;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Notify};
 
 /// The time between two acknowledgements.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(3);
@@ -34,8 +32,7 @@ pub struct Acknowledger {
 
 impl Acknowledger {
     /// Registers the consumer in this realm (`realms/{realm}`). Also returns the cluster's record
-    /// of the consumer, or `None` if the cluster is too old to register consumers. In that case,
-    /// the first acknowledgement after an upgrade registers the consumer.
+    /// of the consumer.
     ///
     /// # Errors
     /// If the cluster refuses, or does not answer within the deadline of `call`.
@@ -45,7 +42,7 @@ impl Acknowledger {
         consumer: String,
         call: &CallOptions,
         notify: Notify,
-    ) -> Result<(Self, Option<v1::Consumer>), Error> {
+    ) -> Result<(Self, v1::Consumer), Error> {
         let acknowledger = Acknowledger {
             client: client.clone(),
             realm,
@@ -55,15 +52,9 @@ impl Acknowledger {
             is_failing: Cell::default(),
             gap: RefCell::default(),
         };
-        let known = match acknowledger.send_cursor(Vec::new(), call).await {
-            Ok(response) => response.consumer,
-            Err(error) if is_cluster_too_old(&error) => {
-                acknowledger.warn_once(&error);
-                None
-            }
-            Err(error) => return Err(cluster_error(error)),
-        };
-        Ok((acknowledger, known))
+        let response = acknowledger.send_cursor(Vec::new(), call).await;
+        let known = response.map_err(cluster_error)?.consumer;
+        Ok((acknowledger, known.unwrap_or_default()))
     }
 
     /// Notes that the destination has committed all changes up to this cursor.
@@ -102,13 +93,7 @@ impl Acknowledger {
                     (self.notify)("the cluster takes acknowledgements now");
                 }
             }
-            Err(error)
-                if is_cluster_too_old(&error)
-                    || error.is_retryable()
-                    || error.outcome == Outcome::Unknown =>
-            {
-                self.warn_once(&error);
-            }
+            Err(error) if error.is_retryable() || error.outcome == Outcome::Unknown => self.warn_once(&error),
             Err(error) => return Err(cluster_error(error)),
         }
         Ok(())
@@ -128,18 +113,12 @@ impl Acknowledger {
     }
 
     fn warn_once(&self, error: &ClientError) {
-        if self.is_failing.replace(true) {
-            return;
+        if !self.is_failing.replace(true) {
+            (self.notify)(&format!(
+                "warning: the cluster has not taken an acknowledgement: {error}"
+            ));
         }
-        (self.notify)(&match is_cluster_too_old(error) {
-            true => "warning: the cluster takes no acknowledgements until it is upgraded".to_owned(),
-            false => format!("warning: the cluster has not taken an acknowledgement: {error}"),
-        });
     }
-}
-
-fn is_cluster_too_old(error: &ClientError) -> bool {
-    error.code == Code::Unimplemented || error.reason == "UPGRADE_UNFINISHED"
 }
 
 fn cluster_error(error: ClientError) -> Error {

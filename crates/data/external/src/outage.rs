@@ -1,12 +1,10 @@
-//! Retries with exponential backoff while a destination is unavailable.
+//! Retries with exponential backoff while a system is unavailable.
 
-use std::future::Future;
 use std::time::{Duration, Instant};
 
 use holdfast_client::ClientError;
 
-use crate::sink::Notify;
-use crate::{Error, ErrorKind};
+use crate::{Error, ErrorKind, Notify};
 
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -76,37 +74,4 @@ impl Outage {
     pub fn over(&mut self) {
         *self = Outage::new(self.notify);
     }
-}
-
-/// Retries the first connection to a destination until it succeeds. After `connect_timeout`, a
-/// transient error is returned too, because the address may be wrong.
-pub(crate) async fn retry_first_connect<T, F>(
-    name: &str,
-    connect_timeout: Duration,
-    notify: Notify,
-    attempt: impl Fn() -> F,
-) -> Result<T, Error>
-where
-    F: Future<Output = Result<T, AttemptError>>,
-{
-    let end = Instant::now() + connect_timeout;
-    let mut outage = Outage::new(notify);
-    loop {
-        let why = match attempt().await {
-            Ok(found) => return Ok(found),
-            Err(AttemptError::Lasting(failure)) => return Err(add_destination_name(name, failure)),
-            Err(AttemptError::Passing(why)) => format!("{name}: {why}"),
-        };
-        if Instant::now() >= end {
-            let hint = "check --to; if it is right, the same command may succeed later";
-            return Err(Error::new(ErrorKind::Unavailable, why).hint(hint));
-        }
-        outage.wait(&why).await;
-    }
-}
-
-/// Adds the destination's name to the message of a failure.
-pub(crate) fn add_destination_name(name: &str, mut failure: Error) -> Error {
-    failure.message = format!("{name}: {}", failure.message);
-    failure
 }

@@ -1,4 +1,4 @@
-//! Why changes can no longer be written.
+//! Why a command cannot continue.
 
 use std::fmt::Display;
 
@@ -19,17 +19,17 @@ pub struct Error {
 /// The category of an [`Error`].
 #[derive(Debug, PartialEq)]
 pub enum ErrorKind {
-    /// The URL, a file or a setting of the destination is wrong.
+    /// The URL, a file or a setting of the other system is wrong.
     Invalid,
-    /// Another process uses the destination, or has changed it.
+    /// Another process uses the other system, or has changed it.
     Conflict,
-    /// The destination refuses the login, or a permission is missing.
+    /// The other system refuses the login, or a permission is missing.
     Denied,
-    /// The destination did not answer in time when it was opened.
+    /// The other system did not answer in time when it was opened.
     Unavailable,
     /// A file cannot be opened, read or written.
     Io(std::io::ErrorKind),
-    /// The cluster refuses to send the changes.
+    /// The cluster refuses a call.
     Cluster(Box<ClientError>),
     /// A bug, here or in the cluster.
     Internal,

@@ -1,5 +1,7 @@
 //! The connection to a PostgreSQL server, and what its errors mean.
 
+mod tls;
+
 use std::error::Error as _;
 use std::path::Path;
 use std::time::Duration;
@@ -9,7 +11,6 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::tls;
 use crate::address::Address;
 use crate::outage::AttemptError;
 use crate::{Error, ErrorKind};
@@ -61,7 +62,7 @@ impl Server {
     }
 
     /// A server at `address`, completed from this process's `PG*` environment variables.
-    pub(super) fn with_pg_environment(address: Address, password: Option<String>) -> Result<Self, Error> {
+    pub fn with_pg_environment(address: Address, password: Option<String>) -> Result<Self, Error> {
         let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let password = password.or_else(|| std::env::var("PGPASSWORD").ok());
         Self::new(address, password, variable)

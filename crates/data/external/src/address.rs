@@ -1,4 +1,4 @@
-//! The URL of a destination.
+//! The URL of another system.
 //!
 //! The URL may contain a password. So messages contain only its hosts and its path, and a URL that
 //! could be split in the wrong place is refused.
@@ -10,24 +10,24 @@ use percent_encoding::percent_decode_str;
 use crate::Error;
 
 /// The parts of a URL.
-pub(crate) struct Address {
+pub struct Address {
     /// The URL scheme, such as `postgres`.
-    pub(crate) scheme: String,
+    pub scheme: String,
     /// The percent-decoded user name, if the URL has one.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// The percent-decoded password, if the URL has one.
-    pub(crate) password: Option<String>,
+    pub password: Option<String>,
     /// One or more hosts, each with an optional port, separated by commas.
-    pub(crate) hosts: String,
+    pub hosts: String,
     /// The text between the first slash after the hosts and the question mark.
-    pub(crate) path: String,
+    pub path: String,
     /// Names and values after the question mark. The values are not decoded.
     options: Vec<(String, String)>,
 }
 
 impl Address {
     /// Splits a URL into its parts.
-    pub(crate) fn parse(url: &str) -> Result<Self, Error> {
+    pub fn parse(url: &str) -> Result<Self, Error> {
         let Some((scheme, rest)) = url.split_once("://") else {
             return Err(Error::invalid(
                 "--to is not a URL such as postgres://USER@HOST/DATABASE or nats://HOST/SUBJECT",
@@ -63,19 +63,19 @@ impl Address {
     }
 
     /// The URL without user name, password and options, for messages.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         format!("{}://{}/{}", self.scheme, self.hosts, self.path)
     }
 
     /// Removes an option and returns its value. If it is repeated, the last one counts, as for
     /// `psql`.
-    pub(crate) fn take_option(&mut self, name: &str) -> Result<Option<String>, Error> {
+    pub fn take_option(&mut self, name: &str) -> Result<Option<String>, Error> {
         let last = self.options.extract_if(.., |(found, _)| found == name).last();
         last.map(|(_, value)| percent_decode(&value)).transpose()
     }
 
     /// The options that were not consumed, as a query string.
-    pub(crate) fn remaining_options_query(&self) -> String {
+    pub fn remaining_options_query(&self) -> String {
         let pairs = self.options.iter().map(|(name, value)| format!("{name}={value}"));
         pairs.collect::<Vec<_>>().join("&")
     }
@@ -88,7 +88,7 @@ fn percent_decode(text: &str) -> Result<String, Error> {
 }
 
 /// The first line of a file with a password.
-pub(crate) fn read_password_file(path: &Path) -> Result<String, Error> {
+pub fn read_password_file(path: &Path) -> Result<String, Error> {
     let text = std::fs::read_to_string(path).map_err(|error| Error::io(path.display(), &error))?;
     match text.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
