@@ -36,7 +36,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: cargo xtask release ${{ matrix.options }} --install-tools
+      - run: cargo xtask release ${{ matrix.options }} ${TAG:+--tag "$TAG"} --install-tools
       - run: cargo xtask release ${{ matrix.options }} ${TAG:+--tag "$TAG"}
       - uses: actions/upload-artifact@v6
         with:

@@ -39,9 +39,8 @@ jobs:
           - e2e-moves-oldest
           - e2e-libraries
           - porcupine image tour
-          - costs
+          - costs-build costs
           - upgrade
-          - promise
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
@@ -53,7 +52,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # `upgrade` builds earlier releases from the history.
+          # `upgrade` builds the previous release from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare

@@ -25,7 +25,7 @@ cargo xtask bench SCENARIO [OPTION ...]   measure clusters; `cargo xtask bench S
   restore           refusals, the plan for a million later bans, and their repetition
   undo              undoing a large job, and logins beside it
   ycsb              YCSB's workloads A, B, C and F, beside PostgreSQL; needs a JDK 25 and Maven
-  training          the training run with which `package` and `release` optimize the program
+  training          the training run with which `release --tag` optimizes the program
   --debug-build     build like `cargo xtask up`, to try the command; the results are too slow
 cargo xtask bench costs [OPTION ...]      count instructions, allocations and engine reads for each call, and
                                           compare them with the stored counts; --help lists the options
@@ -33,6 +33,12 @@ cargo xtask bench chart FILE ...          draw the chart of docs/performance.md 
 cargo xtask bench parts [FILTER]          measure writes, the storage engine and Raft alone; this takes
                                           criterion's options, such as --save-baseline and --baseline
 ";
+
+pub(crate) fn command() -> clap::Command {
+    crate::passing_on("bench")
+        .about("Measure clusters, the costs of calls, or single parts")
+        .override_help(USAGE)
+}
 
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     match args.first().map(String::as_str) {
@@ -54,15 +60,18 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     }
 }
 
-/// Builds the server and the program that counts its costs, and returns the command of the latter.
-pub(crate) fn costs(args: &[String]) -> Result<Command, Failure> {
+/// The command that builds the server, and the program that counts its costs.
+pub(crate) fn build_for_costs() -> Command {
     let build = "build --profile costs --package holdfast-cli --package holdfast-costs";
-    // The environment overrides the profile, and the stored counts are from an incremental build.
-    workspace::run(
-        workspace::cargo()
-            .args(build.split(' '))
-            .env("CARGO_INCREMENTAL", "1"),
-    )?;
+    let mut cargo = workspace::cargo();
+    // The variable `CI` overrides the profile, and the stored counts are from an incremental build.
+    cargo.args(build.split(' ')).env("CARGO_INCREMENTAL", "1");
+    cargo
+}
+
+/// Builds both programs, and returns the command that counts.
+pub(crate) fn costs(args: &[String]) -> Result<Command, Failure> {
+    workspace::run(&mut build_for_costs())?;
     let programs = workspace::target_dir()?.join("costs");
     let mut command = Command::new(programs.join("holdfast-costs"));
     command.args(args);

@@ -2,14 +2,17 @@
 
 use std::fs;
 
+use clap::{ArgMatches, Command, arg};
+
 use crate::{Failure, local};
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    let wipe = match args {
-        [] => false,
-        [flag] if flag == "--wipe" => true,
-        _ => return Err("unknown argument; `cargo xtask down` accepts only --wipe".to_owned()),
-    };
+pub(crate) fn command() -> Command {
+    Command::new("down")
+        .about("Stop the nodes")
+        .arg(arg!(--wipe "Also delete their data"))
+}
+
+pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
     let stopped = local::cluster()?.stop(&|| false)?;
     for node in stopped.killed {
         println!("Node {node} did not stop in time, so it was killed.");
@@ -19,7 +22,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         1 => println!("Stopped 1 node."),
         count => println!("Stopped {count} nodes."),
     }
-    if wipe {
+    if given.get_flag("wipe") {
         let home = local::home();
         if home.exists() {
             fs::remove_dir_all(&home).map_err(|why| format!("cannot remove {}: {why}", home.display()))?;

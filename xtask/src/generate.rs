@@ -8,40 +8,42 @@
 
 use std::fs::File;
 use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{ArgMatches, Command, arg, value_parser};
 
 use crate::Failure;
 use crate::names::{COUNTRIES, Country, DOMAINS, INTERESTS, TIERS, to_lowercase_ascii};
 use crate::random::Random;
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    let mut count: Option<u64> = None;
-    let mut seed = 1;
-    let mut out = None;
-    let mut clean = false;
-    let mut rest = args.iter();
-    while let Some(arg) = rest.next() {
-        match arg.as_str() {
-            "--seed" => {
-                seed = rest
-                    .next()
-                    .and_then(|text| text.parse().ok())
-                    .ok_or("--seed needs a number")?;
-            }
-            "--out" => out = Some(rest.next().ok_or("--out needs a file")?),
-            "--clean" => clean = true,
-            number => {
-                count = Some(
-                    number
-                        .parse()
-                        .map_err(|_| format!("`{number}` is not a number of accounts"))?,
-                )
-            }
-        }
-    }
-    let count = count.ok_or("specify the number of accounts, for example: cargo xtask generate 100000")?;
+/// The seed that is used unless another one is given.
+pub(crate) const SEED: u64 = 1;
+
+pub(crate) fn command() -> Command {
+    Command::new("generate")
+        .about("Generate accounts as JSON Lines, some of them with deliberate errors")
+        .arg(arg!(<COUNT> "The number of accounts").value_parser(value_parser!(u64)))
+        .arg(arg!(--seed <N> "Another seed gives other accounts").value_parser(value_parser!(u64)))
+        .arg(arg!(--out <FILE> "Write to this file").value_parser(value_parser!(PathBuf)))
+        .arg(arg!(--clean "Leave out the errors"))
+}
+
+pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
+    write(
+        *given.get_one("COUNT").expect("clap requires it"),
+        *given.get_one("seed").unwrap_or(&SEED),
+        given.get_flag("clean"),
+        given.get_one("out").map(PathBuf::as_path),
+    )
+}
+
+/// Writes `count` accounts to the file `out`, or to standard output.
+pub(crate) fn write(count: u64, seed: u64, clean: bool, out: Option<&Path>) -> Result<(), Failure> {
     let problem = |why: std::io::Error| format!("cannot write: {why}");
     let mut sink: Box<dyn Write> = match out {
-        Some(path) => Box::new(File::create(path).map_err(|why| format!("cannot create {path}: {why}"))?),
+        Some(path) => {
+            Box::new(File::create(path).map_err(|why| format!("cannot create {}: {why}", path.display()))?)
+        }
         None => Box::new(std::io::stdout().lock()),
     };
     let mut sink = BufWriter::with_capacity(1 << 20, &mut sink);

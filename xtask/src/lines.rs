@@ -24,12 +24,7 @@ const SERVER: [&str; 13] = [
     "testing/markers",
 ];
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    if let Some(unknown) = args.first() {
-        return Err(format!(
-            "unknown argument `{unknown}`; `cargo xtask lines` accepts none"
-        ));
-    }
+pub(crate) fn run() -> Result<(), Failure> {
     let mut files = BTreeMap::new();
     for file in workspace::files("crates/*/src/*.rs")? {
         let text = workspace::read(&file)?;

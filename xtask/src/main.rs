@@ -1,16 +1,8 @@
 //! `cargo xtask`: commands for developers and CI.
 //!
-//! * `up` and `down` start and stop a cluster of three nodes on this machine;
-//! * `test` runs the checks of CI or all tests, `sim` the simulation, and `bench` the benchmarks;
-//! * `lines` counts the lines of code;
-//! * `month` does what operators do in a month;
-//! * `generate` generates accounts for imports;
-//! * `pages` updates the pages and the OpenAPI document that are generated from the code;
-//! * `package` makes the packages, and `release` all files of a release.
-//!
-//! This crate has no dependencies from the registry, so that a new developer's first command
-//! compiles in a second or two. It talks to running nodes only through the `holdfast` command, as a
-//! user would.
+//! Each command's module declares its options. `clap` is the only dependency from the registry, so
+//! that a new developer's first command starts soon. This crate talks to running nodes only through
+//! the `holdfast` command, as a user would.
 
 mod arch;
 mod bench;
@@ -42,81 +34,91 @@ mod workspace;
 
 use std::process::ExitCode;
 
+use clap::{Arg, ArgMatches, Command};
+
 /// An error message for the terminal.
 pub(crate) type Failure = String;
 
-const USAGE: &str = "\
-cargo xtask COMMAND
+/// What a command does with its options.
+type Run = fn(&ArgMatches) -> Result<(), Failure>;
 
-  up                 build Holdfast and start three nodes on this machine, except those already running
-  down [--wipe]      stop the nodes; --wipe also deletes their data
-  test               the short run, which CI runs: lints, unit tests, the simulation, and a story of each area
-  test all           every test, and an upgrade from each release
-  test STEP ...      only these steps, which are listed below
-  test STEP -- FILTER ...
-                     some tests of unit…, e2e… or sim; nextest gets the arguments after --
-  lines              count the lines of code in each crate
-  sim [--minutes M] [--ledger FILE]
-                     run simulated clusters with different seeds on all cores, by default for a minute
-  sim --seed N | --scenario NAME
-                     repeat one run and print its whole trace
-  sim --shrink --seed N
-                     find a smaller run that still fails
-  sim --planted [BUG ...]
-                     plant bugs on purpose and count the seeds until a check finds them
-  sim help           list all commands of the simulation: also show, pairs, regressions and ledger
-  bench large | peers | days | growth | features | items | privacy
-                     compare with other stores, or measure bad days, growth and single features
-  bench costs        count what each call costs, with Callgrind
-  bench parts        benchmark writes, the storage engine and Raft alone (criterion)
-  bench --help       list the benchmarks and their options
-  month [--accounts N] [--programs DIR]
-                     do what operators do in a month, and print how long each task takes
-  generate N [--seed N] [--out FILE] [--clean]
-                     generate N accounts as JSON Lines, with deliberate errors unless --clean is given
-  pages              update the pages and the OpenAPI document that are generated from the code
-  package [--binary FILE] [--out DIR] [--only program | libraries]
-                     make a tarball and a Debian package in target/dist, from an optimized build or the given program,
-                     and the jars, the wheel and the npm tarball of the client libraries
-  release [--only program,image,libraries,chart] [--arch amd64 | arm64] [--binary FILE] [--out DIR] [--tag TAG]
-                     make all files of a release in target/dist, with checksums and bills of materials;
-                     --tag also checks the tag's name, and that the changelog is finished
-  release --install-tools [OPTION ...]
-                     only install the tools that a release with these options needs
-  release --set-version VERSION
-                     write the version to Cargo.toml, and to all files that repeat it
-";
+fn all_commands() -> [(Command, Run); 11] {
+    let up = "Build Holdfast and start three nodes on this machine, except those already running";
+    let lines = "Count the lines of code in each crate";
+    let pages = "Update the pages and the OpenAPI document that are generated from the code";
+    [
+        (Command::new("up").about(up), |_| up::run()),
+        (down::command(), down::run),
+        (test::command(), test::run),
+        (sim::command(), |given| sim::run(&texts(given, PASSED_ON))),
+        (bench::command(), |given| bench::run(&texts(given, PASSED_ON))),
+        (month::command(), month::run),
+        (generate::command(), generate::run),
+        (Command::new("lines").about(lines), |_| lines::run()),
+        (Command::new("pages").about(pages), |_| pages::write()),
+        (package::command(), package::run),
+        (release::command(), release::run),
+    ]
+}
+
+fn command_line() -> Command {
+    Command::new("xtask")
+        .bin_name("cargo xtask")
+        .about("Commands for developers and CI")
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .subcommands(all_commands().map(|(command, _)| command))
+}
+
+const PASSED_ON: &str = "ARGUMENT";
+
+/// A command whose arguments, `--help` among them, are for another program.
+fn passing_on(name: &'static str) -> Command {
+    let all = Arg::new(PASSED_ON).num_args(0..).allow_hyphen_values(true);
+    Command::new(name)
+        .disable_help_flag(true)
+        .arg(all.trailing_var_arg(true))
+}
+
+/// All values of an argument.
+fn texts(given: &ArgMatches, id: &str) -> Vec<String> {
+    given.get_many(id).into_iter().flatten().cloned().collect()
+}
 
 fn main() -> ExitCode {
-    let mut args: Vec<String> = std::env::args().skip(1).collect();
-    let command = if args.is_empty() {
-        "help".to_owned()
-    } else {
-        args.remove(0)
-    };
-    let result = match command.as_str() {
-        "up" => up::run(&args),
-        "down" => down::run(&args),
-        "test" => test::run(&args),
-        "sim" => sim::run(&args),
-        "bench" => bench::run(&args),
-        "month" => month::run(&args),
-        "generate" => generate::run(&args),
-        "lines" => lines::run(&args),
-        "pages" => pages::write(),
-        "package" => package::run(&args),
-        "release" => release::run(&args),
-        "help" | "-h" | "--help" => {
-            print!("{USAGE}{}", test::steps::help());
-            return ExitCode::SUCCESS;
-        }
-        other => Err(format!("unknown command `{other}`\n\n{USAGE}")),
-    };
-    match result {
+    let given = command_line().get_matches();
+    let (name, options) = given.subcommand().expect("clap requires a command");
+    let mut commands = all_commands().into_iter();
+    let found = commands.find(|(command, _)| command.get_name() == name);
+    let (_, run) = found.expect("clap accepts only these commands");
+    match run(options) {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
-            eprintln!("cargo xtask {command}: {why}");
+            eprintln!("cargo xtask {name}: {why}");
             ExitCode::FAILURE
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        command_line().debug_assert();
+    }
+
+    #[test]
+    fn sim_and_bench_pass_all_arguments_on() {
+        for line in [
+            "sim --help",
+            "sim --seed 1 --planted a",
+            "bench day --holdfast a -- b",
+        ] {
+            let words: Vec<&str> = line.split(' ').collect();
+            let given = command_line().get_matches_from([&["xtask"], &words[..]].concat());
+            assert_eq!(texts(given.subcommand().unwrap().1, PASSED_ON), words[1..]);
         }
     }
 }

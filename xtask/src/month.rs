@@ -9,32 +9,28 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
+use clap::{ArgMatches, arg, value_parser};
+
 use crate::{Failure, generate, prerequisites, workspace};
 
 /// Programs that `story.sh` needs besides `holdfast`.
 const TOOLS: [&str; 4] = ["bash", "cc", "jq", "unshare"];
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    let mut accounts = "100000".to_owned();
-    let mut programs = None;
-    let mut rest = args.iter();
-    while let Some(arg) = rest.next() {
-        let value = rest.next();
-        match arg.as_str() {
-            "--accounts" => accounts = value.ok_or("--accounts needs a number")?.clone(),
-            "--programs" => programs = Some(PathBuf::from(value.ok_or("--programs needs a directory")?)),
-            _ => {
-                return Err(format!(
-                    "unknown argument `{arg}`; there are --accounts and --programs"
-                ));
-            }
-        }
-    }
+pub(crate) fn command() -> clap::Command {
+    let accounts = arg!(--accounts <N> "The number of accounts").default_value("100000");
+    let programs = arg!(--programs <DIR> "Use the `holdfast` in this directory, and build none");
+    clap::Command::new("month")
+        .about("Do what operators do in a month, and print how long each task takes")
+        .arg(accounts.value_parser(value_parser!(u64)))
+        .arg(programs.value_parser(value_parser!(PathBuf)))
+}
+
+pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
     if let Some(missing) = TOOLS.iter().find(|tool| !workspace::installed(tool)) {
         return Err(format!("{missing} is not installed"));
     }
-    let programs = match programs {
-        Some(programs) => fs::canonicalize(&programs)
+    let programs = match given.get_one::<PathBuf>("programs") {
+        Some(programs) => fs::canonicalize(programs)
             .map_err(|why| format!("no programs in {}: {why}", programs.display()))?,
         None => {
             prerequisites::ensure()?;
@@ -44,8 +40,8 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
         }
     };
     let file = workspace::target_dir()?.join("month.jsonl");
-    let out = file.display().to_string();
-    generate::run(&[accounts, "--clean".to_owned(), "--out".to_owned(), out])?;
+    let accounts = *given.get_one("accounts").expect("it has a default");
+    generate::write(accounts, generate::SEED, true, Some(&file))?;
     let status = Command::new("bash")
         .arg(workspace::root().join("tests/month/story.sh"))
         .arg(&file)

@@ -22,9 +22,9 @@ pub(crate) fn reference() -> Result<Vec<(String, String)>, Failure> {
 }
 
 fn printed(what: &str) -> Result<String, Failure> {
-    // xtask has no dependencies from the registry, so a program of its own compiles the protocol
-    // files. Without `--package`, cargo builds it with the features of the whole workspace. The
-    // tests need such a build anyway.
+    // A program of its own compiles the protocol files, so that xtask stays quick to build. Without
+    // `--package`, cargo builds it with the features of the whole workspace. The tests need such a
+    // build anyway.
     let mut make = workspace::cargo();
     make.args(["run", "--quiet", "--bin", "holdfast-openapi", "--", what]);
     workspace::output_of("holdfast-openapi", make.output())

@@ -10,10 +10,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use clap::{ArgMatches, arg, value_parser};
+
 use crate::arch::Arch;
-use crate::test::tools;
 use crate::workspace::output_of;
-use crate::{Failure, clients, pgo, workspace};
+use crate::{Failure, clients, workspace};
 
 /// The files and directories of the documentation. Their places stay the same, so that the links
 /// between the pages work.
@@ -34,28 +35,29 @@ const DOCUMENTATION: [&str; 11] = [
 /// The name of the file with the licences of the libraries.
 const NOTICES: &str = "LICENSES-OF-LIBRARIES";
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    let (mut binary, mut out, mut only) = (None, None, None);
-    let mut rest = args.iter();
-    while let Some(arg) = rest.next() {
-        let value = rest.next().map(String::as_str);
-        match (arg.as_str(), value) {
-            ("--binary", _) => binary = Some(PathBuf::from(value.ok_or("--binary needs a file")?)),
-            ("--out", _) => out = Some(PathBuf::from(value.ok_or("--out needs a directory")?)),
-            ("--only", Some("program" | "libraries")) => only = value,
-            ("--only", _) => return Err("--only needs `program` or `libraries`".to_owned()),
-            _ => {
-                return Err(format!(
-                    "unknown argument `{arg}`; there are --binary, --out and --only"
-                ));
-            }
-        }
-    }
+pub(crate) fn command() -> clap::Command {
+    clap::Command::new("package")
+        .about("Make a tarball, a Debian package, and the packages of the client libraries")
+        .args(file_options())
+        .arg(arg!(--only <PART> "Make only this part").value_parser(["program", "libraries"]))
+}
+
+/// The options `--binary` and `--out`.
+pub(crate) fn file_options() -> [clap::Arg; 2] {
+    [
+        arg!(--binary <FILE> "Pack this program, and build none"),
+        arg!(--out <DIR> "Write to this directory, not to target/dist"),
+    ]
+    .map(|option| option.value_parser(value_parser!(PathBuf)))
+}
+
+pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
+    let only = given.get_one("only").map(String::as_str);
+    let mut binary: Option<PathBuf> = given.get_one("binary").cloned();
     if binary.is_none() && only != Some("libraries") {
-        tools::install(&[pgo::TOOL_USER])?;
-        binary = Some(pgo::build(Arch::named(std::env::consts::ARCH)?)?);
+        binary = Some(Arch::named(std::env::consts::ARCH)?.build(&[])?);
     }
-    let out = output_directory(out)?;
+    let out = output_directory(given.get_one("out").cloned())?;
     if let Some(binary) = binary.filter(|_| only != Some("libraries")) {
         program(&binary, &out)?;
     }

@@ -11,12 +11,8 @@ use crate::{Failure, prerequisites, workspace};
 /// The name under which `test::tools` lists what this module needs.
 pub(crate) const TOOL_USER: &str = "release:pgo";
 
-/// Builds the program for a package. A cross build gets no profile, because the training run would
-/// need an emulator, and the profile of another architecture has other symbols.
+/// Builds the program for this machine's architecture.
 pub(crate) fn build(arch: Arch) -> Result<PathBuf, Failure> {
-    if !arch.is_native() {
-        return arch.build(&[]);
-    }
     let profile = train(&arch.build(&["-Cprofile-generate"])?)?;
     arch.build(&[&format!("-Cprofile-use={}", profile.display())])
 }

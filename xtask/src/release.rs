@@ -12,18 +12,19 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use clap::ArgMatches;
+
+pub(crate) use self::options::command;
 use self::options::{Options, Part};
 use crate::arch::Arch;
 use crate::test::tools;
 use crate::{Failure, package, pgo, prerequisites, version, workspace};
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    if let [option, version] = args
-        && option == "--set-version"
-    {
+pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
+    if let Some(version) = given.get_one::<String>("set-version") {
         return version::set(version);
     }
-    let options = Options::parse(args)?;
+    let options = Options::of(given)?;
     tools::enter_path()?;
     if options.install_tools {
         if options.compiles() {
@@ -44,10 +45,12 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     }
     if options.has(Part::Program) {
         for &arch in &options.arches {
-            package::program(
-                &options.binary.clone().map_or_else(|| pgo::build(arch), Ok)?,
-                &out,
-            )?;
+            let program = match &options.binary {
+                Some(given) => given.clone(),
+                None if options.uses_profile(arch) => pgo::build(arch)?,
+                None => arch.build(&[])?,
+            };
+            package::program(&program, &out)?;
             bill::of_program(arch, &version, &out)?;
             if options.has(Part::Image) {
                 image(arch, &version, &out)?;

@@ -46,6 +46,19 @@ pub(crate) fn cargo() -> Result<Command, Failure> {
     Ok(command)
 }
 
+const EXAMPLES: &str = "Usual arguments:
+  [--minutes M] [--ledger FILE]   run different seeds on all cores, by default for a minute
+  --seed N | --scenario NAME      repeat one run and print its whole trace
+  --shrink --seed N               find a smaller run that still fails
+  --planted [BUG ...]             plant bugs, and count the seeds until a check finds them
+  help                            build the simulation, and list all its commands";
+
+pub(crate) fn command() -> clap::Command {
+    crate::passing_on("sim")
+        .about("Run simulated clusters")
+        .after_help(EXAMPLES)
+}
+
 /// Runs the command: `[SUBCOMMAND] [options]`. Without a subcommand, the options determine it.
 pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
     let (named, rest) = match args.first() {

@@ -15,18 +15,16 @@ mod columns;
 mod costs;
 mod ignored;
 mod languages;
-mod links;
 mod lints;
 mod messages;
 mod modules;
 mod packages;
 mod plan;
-mod promise;
-mod releases;
+mod previous_release;
 mod results;
 mod runner;
 mod rust;
-pub(crate) mod steps;
+mod steps;
 mod stories;
 mod tally;
 pub(crate) mod tools;
@@ -34,16 +32,19 @@ mod tour;
 
 use std::fs;
 
+use clap::ArgMatches;
+
 use crate::{Failure, prerequisites, rocksdb, workspace};
 use background::Background;
 use costs::Stopwatch;
 use plan::Plan;
+pub(crate) use plan::command;
 use results::Results;
 use runner::Runner;
 
 /// Runs the command.
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    let plan = Plan::of(args)?;
+pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
+    let plan = Plan::of(given)?;
     tools::enter_path()?;
     let whole = Stopwatch::start()?;
     let is_strict = std::env::var("CI").is_ok_and(|value| !["", "0", "false"].contains(&value.as_str()));

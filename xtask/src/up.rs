@@ -7,12 +7,7 @@ use holdfast_local::{FIRST_ACCOUNT, LocalCluster};
 
 use crate::{Failure, local, prerequisites, workspace};
 
-pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
-    if let Some(unknown) = args.first() {
-        return Err(format!(
-            "unknown argument `{unknown}`; `cargo xtask up` accepts none"
-        ));
-    }
+pub(crate) fn run() -> Result<(), Failure> {
     let cluster = local::cluster()?;
     if cluster.running().len() == cluster.nodes().len() {
         println!(

@@ -1,7 +1,7 @@
 //! The version of Holdfast. The workspace's `Cargo.toml` defines it, and other files repeat it.
 //!
 //! `cargo xtask release --set-version` writes all of them, and the step `fmt` finds one that
-//! disagrees. A copy is recognised by the text before it, so "before release 0.5.0" stays as it is.
+//! disagrees. A copy is recognised by the text before it, so other numbers stay as they are.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -43,8 +43,12 @@ const IN_PAGES: &[(&str, &str)] = &[
 const SNAPSHOT: &str = "-SNAPSHOT";
 
 pub(crate) fn current() -> Result<String, Failure> {
+    of_manifest(&workspace::read(DEFINITION.0)?)
+}
+
+/// The version in the text of a workspace's `Cargo.toml`.
+pub(crate) fn of_manifest(text: &str) -> Result<String, Failure> {
     let (file, before) = DEFINITION;
-    let text = workspace::read(file)?;
     let version = text.split_once(before).and_then(|(_, rest)| leading(rest));
     version
         .map(str::to_owned)

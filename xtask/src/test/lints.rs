@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::runner::{Runner, Stop};
-use super::{circles, columns, ignored, links, messages, modules};
+use super::{circles, columns, ignored, messages, modules};
 use crate::{version, workspace};
 
 fn cargo(runner: &mut Runner, args: &str) -> Result<(), Stop> {
@@ -17,8 +17,19 @@ pub(super) fn fmt(runner: &mut Runner) -> Result<(), Stop> {
     ignored::check()?;
     circles::check()?;
     version::check()?;
-    links::check()?;
+    links(runner)?;
     cargo(runner, "fmt --all --check")
+}
+
+/// Checks that each link between pages names a file and a heading that exist.
+fn links(runner: &mut Runner) -> Result<(), Stop> {
+    let mut lychee = Command::new("lychee");
+    lychee.args(["--offline", "--include-fragments", "--no-progress"]);
+    Ok(runner.run(
+        lychee
+            .args(workspace::files("*.md")?)
+            .current_dir(workspace::root()),
+    )?)
 }
 
 pub(super) fn clippy(runner: &mut Runner) -> Result<(), Stop> {
@@ -26,7 +37,7 @@ pub(super) fn clippy(runner: &mut Runner) -> Result<(), Stop> {
 }
 
 pub(super) fn scripts(runner: &mut Runner) -> Result<(), Stop> {
-    let script = "shellcheck .ci/run .cargo/rustc-wrapper cluster/helm/holdfast/scripts/*.sh tests/pods/*.sh tests/pods/chapters/*.sh tests/released/*.sh xtask/src/release/*.sh && actionlint";
+    let script = "shellcheck .ci/run .cargo/rustc-wrapper cluster/helm/holdfast/scripts/*.sh tests/pods/*.sh tests/pods/chapters/*.sh xtask/src/release/*.sh && actionlint";
     Ok(runner.run(
         Command::new("sh")
             .args(["-c", script])

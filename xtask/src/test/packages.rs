@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use super::releases;
+use super::previous_release;
 use super::runner::{Runner, Stop};
 use crate::{Failure, package, prerequisites, workspace};
 
@@ -16,13 +16,15 @@ pub(super) fn image(runner: &mut Runner) -> Result<(), Stop> {
     Ok(runner.run(Command::new(workspace::root().join("tests/stories/package/image.sh")).arg(out))?)
 }
 
-/// Makes the Debian packages of release 0.4.0 and of this one, and runs the chart with them.
+/// Runs the chart with the Debian packages of the previous release and of this one. The test also
+/// gets the previous release's chart.
 pub(super) fn pods(runner: &mut Runner) -> Result<(), Stop> {
     require_root()?;
-    let old = releases::program_of("0.4.0")?;
+    let old = previous_release::program()?;
     let out = workspace::target_dir()?.join("pods");
     let _ = fs::remove_dir_all(&out);
     make_package(&old, &out)?;
+    previous_release::archive("cluster", &out.join("previous.tar"))?;
     make_package(&workspace::given_or_built_holdfast()?, &out)?;
     Ok(runner.run_as_one_test(Command::new(workspace::root().join("tests/pods/run.sh")).arg(out))?)
 }
@@ -35,6 +37,5 @@ fn require_root() -> Result<(), Failure> {
 }
 
 fn make_package(binary: &Path, out: &Path) -> Result<(), Failure> {
-    let [binary, out] = [binary, out].map(|path| path.display().to_string());
-    package::run(&["--only", "program", "--binary", &binary, "--out", &out].map(str::to_owned))
+    package::program(binary, &package::output_directory(Some(out.to_owned()))?)
 }

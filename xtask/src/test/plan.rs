@@ -1,7 +1,10 @@
 //! Reads the arguments of `cargo xtask test`: which steps run, and which of them in the background.
 
+use clap::builder::PossibleValuesParser;
+use clap::{ArgMatches, Command, arg};
+
 use super::steps::{self, Runs, STEPS, Step};
-use crate::Failure;
+use crate::{Failure, texts};
 
 /// Steps that run in the background.
 pub(super) struct Beside {
@@ -17,11 +20,12 @@ const BESIDE_SHORT: &[Beside] = &[Beside {
     steps: &["seeds-short"],
     niceness: 19,
 }];
-/// The step `sim` would then exceed its time limits, so it begins once the cores are free.
+/// So does the optimized build for `costs`. The step `sim` would then exceed its time limits, so it
+/// begins once the cores are free.
 const BESIDE_ALL: &[Beside] = &[
     Beside {
         begins: "pages",
-        steps: &["sim-build", "seeds"],
+        steps: &["sim-build", "seeds", "costs-build"],
         niceness: 19,
     },
     Beside {
@@ -41,15 +45,20 @@ pub(super) struct Plan {
     is_short: bool,
 }
 
+pub(crate) fn command() -> Command {
+    let names = PossibleValuesParser::new(STEPS.iter().map(|step| step.name).chain(["all"]));
+    let chosen = arg!([STEP] ... "`all` for every test, or some of the steps below");
+    Command::new("test")
+        .about("Run tests: by default the short run, which CI runs")
+        .arg(chosen.value_parser(names).hide_possible_values(true))
+        .arg(arg!([FILTER] ... "Arguments for nextest, in the steps unit…, e2e… and sim").last(true))
+        .after_help(steps::help())
+}
+
 impl Plan {
-    pub(super) fn of(args: &[String]) -> Result<Self, Failure> {
-        let end = args.iter().position(|arg| arg == "--").unwrap_or(args.len());
-        let names: Vec<&str> = args[..end].iter().map(String::as_str).collect();
-        let is_known = |name: &str| name == "all" || STEPS.iter().any(|step| step.name == name);
-        if let Some(unknown) = names.iter().find(|name| !is_known(name)) {
-            let hint = "give `all` or steps, and filters for tests after `--`";
-            return Err(format!("unknown step `{unknown}`; {hint}\n{}", steps::help()));
-        }
+    pub(super) fn of(given: &ArgMatches) -> Result<Self, Failure> {
+        let names = texts(given, "STEP");
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
         let (size, beside) = match (names.is_empty(), names.contains(&"all")) {
             (true, _) => (Some(Runs::Short), BESIDE_SHORT),
             (_, true) => (Some(Runs::All), BESIDE_ALL),
@@ -61,7 +70,7 @@ impl Plan {
         let plan = Plan {
             steps: STEPS.iter().filter(is_wanted).collect(),
             beside,
-            for_nextest: args.iter().skip(end + 1).cloned().collect(),
+            for_nextest: texts(given, "FILTER"),
             is_short: names.is_empty(),
         };
         if !plan.for_nextest.is_empty() && !plan.steps.iter().all(|step| step.takes_filters()) {
@@ -100,7 +109,10 @@ mod tests {
     use super::*;
 
     fn plan(line: &str) -> Result<Plan, Failure> {
-        Plan::of(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        let given = command()
+            .no_binary_name(true)
+            .try_get_matches_from(line.split_whitespace());
+        Plan::of(&given.map_err(|why| why.to_string())?)
     }
 
     fn names(line: &str) -> Vec<&'static str> {

@@ -45,6 +45,10 @@ pub(super) fn unit(runner: &mut Runner) -> Result<(), Stop> {
     Ok(runner.run(unit_tests().args(runner.for_nextest.clone()))?)
 }
 
+pub(super) fn build_for_costs(runner: &mut Runner) -> Result<(), Stop> {
+    Ok(runner.run(&mut bench::build_for_costs())?)
+}
+
 pub(super) fn costs(runner: &mut Runner) -> Result<(), Stop> {
     Ok(runner.run_as_one_test(&mut bench::costs(&[])?)?)
 }

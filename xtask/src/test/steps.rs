@@ -3,7 +3,7 @@
 use self::Runs::{All, Both, ByName, Short};
 use super::runner::{Runner, Stop};
 use super::stories::Group;
-use super::{languages, lints, packages, promise, releases, rust, stories, tour};
+use super::{languages, lints, packages, previous_release, rust, stories, tour};
 
 /// The runs that have a step. Any step can also be named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub(super) static STEPS: &[Step] = &[
     step("e2e", ByName, "e2e", "real processes: all stories in one run, with the PostgreSQL of this machine", stories::all),
     step("e2e-accounts", All, "e2e", "stories of accounts, items, logins, access and privacy", |run| stories::of(Group::Accounts, run)),
     step("e2e-failures", All, "e2e", "stories of killed, frozen, full and overloaded nodes", |run| stories::of(Group::Failures, run)),
-    step("e2e-operations", All, "e2e", "stories of packages, certificates, monitoring, Kubernetes and earlier releases", |run| stories::of(Group::Operations, run)),
+    step("e2e-operations", All, "e2e", "stories of packages, certificates, monitoring, Kubernetes and the data of earlier releases", |run| stories::of(Group::Operations, run)),
     step("e2e-backups", All, "e2e", "stories of backups, restores and undo", |run| stories::of(Group::Backups, run)),
     step("e2e-files", All, "e2e", "stories of imports, loads, exports and the change feed", |run| stories::of(Group::Files, run)),
     step("e2e-moves", All, "e2e", "stories of moves from the newest PostgreSQL", |run| stories::moves(18, run)),
@@ -81,9 +81,9 @@ pub(super) static STEPS: &[Step] = &[
     step("clients-short", Short, "clients-short", "the libraries and integrations: linters, type checkers, and a story of each", languages::short),
     step("clients", All, "clients", "the libraries and integrations: linters, type checkers, and all tests", languages::all),
     step("porcupine", Both, "porcupine", "linearizability of real processes under kills and freezes", languages::porcupine),
+    step("costs-build", All, "costs", "the optimized build whose costs are counted", rust::build_for_costs),
     step("costs", All, "costs", "the counted costs of calls, against the stored counts", rust::costs),
-    step("upgrade", All, "upgrade", "an upgrade from each release, and the way back", releases::upgrades),
-    step("promise", All, "promise", "the programs, applications and chart values of each release, with today's server and libraries", promise::keep),
+    step("upgrade", All, "upgrade", "a rolling upgrade from the previous release, and the way back", previous_release::upgrade),
     step("image", ByName, "image", "as root: the container image, as its user and with a read-only root", packages::image),
     step("pods", ByName, "pods", "as root: the Helm chart on real kubelets", packages::pods),
     step("tour", All, "tour", "the commands of the README and the pages in docs/", tour::take),
@@ -91,7 +91,7 @@ pub(super) static STEPS: &[Step] = &[
 ];
 
 /// The list of steps, for the help.
-pub(crate) fn help() -> String {
+pub(super) fn help() -> String {
     let line = |step: &Step| {
         let runs = match step.runs {
             Both => "short, all",
@@ -102,7 +102,7 @@ pub(crate) fn help() -> String {
         format!("  {:<18}{runs:<12}{}\n", step.name, step.what)
     };
     format!(
-        "\nThe steps of `test`, and the runs that have them:\n\n{}",
+        "Steps, and the runs that have them:\n{}",
         STEPS.iter().map(line).collect::<String>()
     )
 }

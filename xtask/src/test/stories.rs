@@ -101,7 +101,7 @@ pub(super) const AREAS: &[(&str, Group, &[&str])] = &[
     ("wrong_cluster", Operations, &["a_command_for_another_cluster_is_refused_on_both_ports"]),
 ];
 
-/// The module whose only story needs an earlier release. The step `upgrade` runs it.
+/// The module whose only story needs the previous release. The step `upgrade` runs it.
 #[cfg(test)]
 const WITHOUT_SHORT_STORY: &str = "upgrade";
 
