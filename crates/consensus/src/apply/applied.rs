@@ -11,7 +11,7 @@ use holdfast_machine::{ApplyError, FEATURE_LEVEL, State, layout};
 use holdfast_markers::{crash_point, planted};
 use holdfast_metrics::handle;
 use holdfast_storage::engine::{Batch, Engine, EngineError, Usage, View, WriteStallState};
-use holdfast_types::{Family, Feature, Millis, ShardId};
+use holdfast_types::{Family, Millis, ShardId};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard, RwLock};
 use tokio::sync::watch;
 
@@ -97,11 +97,10 @@ impl AppliedState {
             log_count: Mutex::default(),
             // The engine flushes the writes that it recovers at startup.
             flushed: Mutex::new(stored.last),
-            doubts: StateConfirmation::starting_at(last),
+            doubts: StateConfirmation::default(),
         };
         applied.publish_state(&stored.state, stored.last);
         if let Some(last) = last
-            && stored.state.has(Feature::Sequencer)
             && !planted!("state-used-without-confirmation")
         {
             applied.doubts.mark_unconfirmed(last);

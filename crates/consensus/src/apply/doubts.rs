@@ -25,31 +25,12 @@ struct ConfirmationIndexes {
 /// Tracks whether this replica's state still needs confirmation by another member.
 #[derive(Debug, Default)]
 pub(crate) struct StateConfirmation {
-    /// The index after the last entry that was applied at startup, or 0 for none.
-    start: u64,
     marks: watch::Sender<ConfirmationIndexes>,
     /// Notified when there is a reason to compare this replica with the others.
     pub(crate) compare: Notify,
 }
 
 impl StateConfirmation {
-    /// Creates the tracker at startup, with nothing awaiting confirmation. `last` is the last
-    /// applied entry.
-    pub(crate) fn starting_at(last: Option<u64>) -> Self {
-        StateConfirmation {
-            start: last.map_or(0, |index| index + 1),
-            ..StateConfirmation::default()
-        }
-    }
-
-    /// Whether another member has confirmed the state that this process started with. This differs
-    /// from [`Self::is_current_state_confirmed`] only at feature level 1, where members on release
-    /// 0.1.0 cannot confirm a state. At that level, a restarted node serves reads without
-    /// confirmation, but log archiving must still wait for it.
-    pub(crate) fn is_startup_state_confirmed(&self) -> bool {
-        self.marks.borrow().confirmed >= self.start
-    }
-
     /// Marks the state after the entry at `index` as needing confirmation by another member.
     pub(crate) fn mark_unconfirmed(&self, index: u64) {
         self.marks
@@ -104,15 +85,5 @@ mod tests {
         assert!(!doubts.is_current_state_confirmed());
         doubts.confirm(10);
         assert!(doubts.is_current_state_confirmed());
-    }
-
-    #[test]
-    fn a_start_without_a_doubt_is_still_unconfirmed() {
-        assert!(StateConfirmation::starting_at(None).is_startup_state_confirmed());
-        let doubts = StateConfirmation::starting_at(Some(7));
-        doubts.confirm(6);
-        assert!(doubts.is_current_state_confirmed() && !doubts.is_startup_state_confirmed());
-        doubts.confirm(7);
-        assert!(doubts.is_startup_state_confirmed());
     }
 }

@@ -684,7 +684,7 @@ mod tests {
                 ..SequencedWrites::default()
             })
         };
-        let level = holdfast_types::Feature::Sequencer.level();
+        let level = holdfast_types::FEATURE_LEVEL;
         assert!(apply(0, Body::RaiseFeatureLevel { level }).await);
         assert!(!apply(1, on([9; 16])).await);
         assert!(!apply(2, Body::Tick).await, "every state accepts a tick");

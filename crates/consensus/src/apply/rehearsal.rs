@@ -21,8 +21,8 @@ use crate::apply::recent_digests::{RecentDigests, StateDigest};
 use crate::type_config::{LogEntry, Payload};
 
 /// The maximum size, in bytes, of the written rows that a dry run keeps in memory. Exceeding it
-/// matters only for entries that read these rows back to check preconditions. Such entries are
-/// written only during an unfinished upgrade from release 0.1.0.
+/// matters only for entries that read these rows back to check preconditions. Long runs of such
+/// entries exist only in logs of feature level 1.
 const DRY_RUN_ROWS_BYTES_MAX: usize = 64 << 20;
 
 /// Why a dry run of log entries failed.

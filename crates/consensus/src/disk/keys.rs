@@ -72,17 +72,6 @@ pub(crate) fn dispute_range(shard: ShardId) -> (Bytes, Bytes) {
     row_kind_range(RowKind::Dispute, shard)
 }
 
-/// The key range (end exclusive) in which releases up to 0.2.0 buffered the rows of an incoming
-/// snapshot.
-pub(crate) fn legacy_staged_rows_range(shard: ShardId) -> (Bytes, Bytes) {
-    row_kind_range(RowKind::Staged, shard)
-}
-
-/// Splits a staged row's key into the family and the final key.
-pub(crate) fn split_staged_key(key: &Bytes) -> Option<(Family, Bytes)> {
-    Some((Family::from_u8(*key.get(5)?)?, key.slice(6..)))
-}
-
 pub(crate) fn identity_key() -> Bytes {
     shard_key(RowKind::Identity, DIRECTORY_WIDE_SHARD)
 }
@@ -137,8 +126,6 @@ mod tests {
             ),
             (dispute_key(shard, 2), b"\0\0\0\x01x\0\0\0\0\0\0\0\x02"),
             (dispute_range(shard).1, b"\0\0\0\x01y"),
-            (legacy_staged_rows_range(shard).0, b"\0\0\0\x01s"),
-            (legacy_staged_rows_range(shard).1, b"\0\0\0\x01t"),
             (identity_key(), b"\xff\xff\xff\xffn"),
             (peer_directory_key(2), b"\xff\xff\xff\xffd\0\0\0\0\0\0\0\x02"),
             (founder_key(2), b"\xff\xff\xff\xfff\0\0\0\0\0\0\0\x02"),

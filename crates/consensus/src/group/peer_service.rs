@@ -277,7 +277,7 @@ impl PeerService {
 
     /// Checks a request for a vote. Rejects a candidate whose directory was restored from an older
     /// copy. Otherwise nodes that hold no more of the log than it does could elect it. Also rejects
-    /// a candidate whose state is in dispute, because release 0.2.0 stands for election even then.
+    /// a candidate whose state is in dispute, because it may not have noticed that yet.
     fn checked_vote_request(
         &self,
         mut request: wire::VoteRequest,

@@ -27,7 +27,7 @@ const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(300);
 /// Why a voter has not made the requested dry run of log entries.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DryRunError {
-    /// The voter can get the entries only from a leader, for example because it runs release 0.2.0.
+    /// The voter can get the entries only from a leader, because a dry run needs too much memory.
     #[error("it can get the entries that it lacks only from a leader")]
     NeedsLeader,
     /// This node no longer has the entries that the voter lacks.
@@ -140,7 +140,7 @@ impl Group {
         let mut client = client.map_err(|status| failed(&status))?;
         let reply = match timeout(DRY_RUN_TIMEOUT, client.rehearse(futures::stream::iter(requests))).await {
             Ok(Ok(reply)) => reply.into_inner(),
-            Ok(Err(status)) if matches!(status.code(), Code::Unimplemented | Code::ResourceExhausted) => {
+            Ok(Err(status)) if status.code() == Code::ResourceExhausted => {
                 return Err(DryRunError::NeedsLeader);
             }
             Ok(Err(status)) => return Err(failed(&status)),

@@ -179,7 +179,8 @@ impl Network {
     }
 
     /// Offers a snapshot to the member, and fails if it cannot receive one now. The check is needed
-    /// because openraft keeps trying to send snapshots even to a member that is down.
+    /// because openraft keeps trying to send snapshots even to a member that is down. It also fails
+    /// for the first release, which would install a state that it cannot read.
     async fn offer_snapshot(
         &self,
         offer: Option<wire::SnapshotOffer>,
@@ -193,7 +194,6 @@ impl Network {
             Ok(reply) if reply.busy => Err(Status::unavailable(
                 "the node is still busy with an earlier snapshot",
             )),
-            Err(status) if status.code() == Code::Unimplemented => Ok(Default::default()),
             answer => answer,
         }
     }
@@ -334,12 +334,7 @@ impl Network {
             Ok(reply) => reply.map(Response::into_inner),
             Err(_) => Err(Status::deadline_exceeded("no answer before the deadline")),
         };
-        let answers = match &reply {
-            Ok(_) => true,
-            // A member of an earlier release does not know this call, but it has answered.
-            Err(status) => status.code() == Code::Unimplemented,
-        };
-        if answers {
+        if reply.is_ok() {
             self.peers.deliveries.note_progress_reply(self.target);
         }
         reply

@@ -47,7 +47,7 @@ impl AppliedLog {
     /// If the log cannot be read. The node then stops.
     pub async fn read(&self, from: u64, bytes_max: usize) -> io::Result<Option<LogPart>> {
         let end = self.applied.next_index();
-        if !self.applied.is_trusted() || !self.applied.doubts.is_startup_state_confirmed() {
+        if !self.applied.is_trusted() {
             return Ok(None);
         }
         let purged = self.log.last_purged();

@@ -7,16 +7,15 @@
 //!
 //! A node that finds the mark at the start repeats steps 2 to 4 before anything else runs.
 //!
-//! Releases up to 0.2.0 staged rows in the family `RaftMeta`, and their mark has no number of
-//! tables. Such rows are copied to tables first, or deleted if there is no mark. Those releases
-//! cannot decode today's mark, so they do not start with half a state.
+//! A mark without a number of tables belongs to a [`staged_snapshot`], whose rows are copied to
+//! tables first.
 
 use std::io;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use holdfast_markers::{crash_point, planted};
-use holdfast_storage::engine::{Batch, Direction, Engine, EngineError};
+use holdfast_storage::engine::{Batch, Engine, EngineError};
+use holdfast_storage::schema::migrations::staged_snapshot;
 use holdfast_types::{Family, ShardId};
 
 use crate::disk::codec::{self, LegacyInstallMarker, SnapshotInstallMarker};
@@ -68,7 +67,7 @@ pub(crate) async fn finish_install(
             Err(_) => codec::decode(&stored).map_err(io::Error::other)?,
         }),
     };
-    delete_staged_rows(&**engine, shard).map_err(io::Error::other)?;
+    staged_snapshot::delete(&**engine, shard).map_err(io::Error::other)?;
     if let Some(mark) = &mark {
         let installed = install(&**engine, shard, mark, progress).await;
         installed.map_err(io::Error::other)?;
@@ -111,8 +110,8 @@ async fn install(
     Ok(())
 }
 
-/// Copies the snapshot rows that a release up to 0.2.0 has staged into table files, and rewrites
-/// the install marker in the current format.
+/// Copies a [`staged_snapshot`] into table files, and rewrites the install marker in the current
+/// format.
 async fn convert_staged_rows(
     engine: &Arc<dyn Engine>,
     shard: ShardId,
@@ -121,14 +120,10 @@ async fn convert_staged_rows(
 ) -> Result<SnapshotInstallMarker, EngineError> {
     engine.staging().discard(0).await?;
     let mut stager = Stager::resume(engine.clone(), "an earlier release").await?;
-    let (view, (from, to)) = (engine.view(), keys::legacy_staged_rows_range(shard));
-    let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-    for row in view.scan(Family::RaftMeta, from, to, Direction::Forward) {
-        let (staged, value) = row?;
-        let (family, key) = keys::split_staged_key(&staged).ok_or_else(|| EngineError::Damaged {
-            message: "a staged snapshot row has an invalid key".into(),
-        })?;
-        stager.add(family, vec![(key, value)]).await?;
+    let view = engine.view();
+    for row in staged_snapshot::rows(&*view, shard) {
+        let (family, row) = row?;
+        stager.add(family, vec![row]).await?;
     }
     let tables = stager.finish().await?;
     let converted = SnapshotInstallMarker { snapshot, tables };
@@ -136,26 +131,14 @@ async fn convert_staged_rows(
     Ok(converted)
 }
 
-/// Deletes any snapshot rows that a release up to 0.2.0 has staged in the `RaftMeta` family.
-fn delete_staged_rows(engine: &dyn Engine, shard: ShardId) -> Result<(), EngineError> {
-    let (view, (from, to)) = (engine.view(), keys::legacy_staged_rows_range(shard));
-    let bounds = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-    let mut rows = view.scan(Family::RaftMeta, bounds.0, bounds.1, Direction::Forward);
-    if rows.next().transpose()?.is_some() {
-        let mut batch = Batch::default();
-        batch.delete_range(Family::RaftMeta, from, to);
-        engine.write(batch)?;
-    }
-    Ok(())
-}
-
 #[cfg(all(test, not(madsim)))]
 #[allow(clippy::unwrap_used)]
 mod tests {
+    use std::ops::Bound;
     use std::time::Duration;
 
     use bytes::Bytes;
-    use holdfast_storage::engine::Row;
+    use holdfast_storage::engine::{Direction, Row};
     use holdfast_storage_testing::faulty::FaultyDisk;
 
     use super::*;

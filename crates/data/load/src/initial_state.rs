@@ -8,7 +8,7 @@ use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_keys::{DataKey, Keyring, ReceiptKey};
 use holdfast_machine::{ExpectedRowState, FEATURE_LEVEL, Mutation};
 use holdfast_storage::engine::{Batch, Direction, EngineError, Row, View};
-use holdfast_storage::schema::{bootstrap, keys, passkey_sweep, realm, visit};
+use holdfast_storage::schema::{bootstrap, keys, migrations, realm, visit};
 use holdfast_types::{Family, RealmId, RealmNumber, Stamp};
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,7 @@ impl InitialState {
         // leader would scan all rows for older formats.
         visit.value = visit::Visit::completed_without_accounts(stored.value.current());
         new.add(visit.mutation());
-        new.add(passkey_sweep::step(&new, &Keyring::default())?.unwrap_or_default());
+        new.add(migrations::passkeys::step(&new, &Keyring::default())?.unwrap_or_default());
         Ok(new)
     }
 

@@ -17,11 +17,11 @@ use holdfast_node_calls::audit;
 use holdfast_node_duties::runner::RunsOn::{EveryNode, Leader, UnfencedLeader};
 use holdfast_node_duties::runner::{RunsOn, Task};
 use holdfast_node_duties::{
-    LOG_CLOCK_TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, privacy,
-    realms, retention, scrubbing, stopping, upgrades,
+    LOG_CLOCK_TICK, backups, bootstrap, certificates, due, expiry, fence, indexing, log_clock, migrations,
+    privacy, realms, retention, scrubbing, stopping,
 };
 use holdfast_node_members::{
-    auto_join, node_id, polling, reachability, rebuilding, removal, roster, standbys, zones,
+    auto_join, floor, node_id, polling, reachability, rebuilding, removal, roster, standbys, zones,
 };
 use holdfast_node_observe::{Observer, health, logs, measuring};
 use holdfast_node_shard::{Shard, lookup_cache};
@@ -43,10 +43,17 @@ type TaskRoundFn = for<'a> fn(&'a Observer, &'a Task) -> BoxFuture<'a, Result<()
 /// round, the throttle of its steps, and the round.
 type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Throttle, TaskRoundFn);
 
+/// The tasks that bring a new or an old cluster to the floor. All others wait for it.
 #[rustfmt::skip]
-const TASKS: &[TaskSpec] = &[
+const TASKS_BELOW_FLOOR: &[TaskSpec] = &[
     ("default_realm", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |_, task| bootstrap::create_default_realm(&task.writer).boxed()),
+    ("upgrade_floor", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
+        |parts, _| floor::raise_if_safe(&parts.members).boxed()),
+];
+
+#[rustfmt::skip]
+const TASKS: &[TaskSpec] = &[
     ("log_clock", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |_, task| log_clock::advance(&task.writer).boxed()),
     ("due_changes", UnfencedLeader, ROUTINE_TASK_INTERVAL, Throttle::with_deadline,
@@ -76,13 +83,13 @@ const TASKS: &[TaskSpec] = &[
     ("upgrade", Leader, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
         |_, task| feature_level::finalize_if_due(&task.writer).boxed()),
     ("upgrade_counts", Leader, ROUTINE_TASK_INTERVAL, Throttle::deferrable,
-        |_, task| upgrades::backfill_storage_usage(task).boxed()),
+        |_, task| migrations::backfill_storage_usage(task).boxed()),
     ("upgrade_passkeys", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
-        |_, task| upgrades::backfill_passkey_lookups(task).boxed()),
+        |_, task| migrations::backfill_passkey_lookups(task).boxed()),
     ("keys", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
         |parts, task| privacy::keys::advance_rotation(&parts.privacy, task).boxed()),
     ("sealing", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
-        |parts, task| privacy::visit::scan_rows(&parts.privacy, task).boxed()),
+        |_, task| privacy::visit::scan_rows(task).boxed()),
     ("log_redaction", Leader, LOG_CLOCK_TICK, Throttle::with_deadline,
         |parts, task| privacy::rounds::order_erasure_compaction_if_due(&parts.privacy, task).boxed()),
     ("pass_confirmation", Leader, LOG_CLOCK_TICK, Throttle::deferrable,
@@ -99,21 +106,26 @@ const TASKS: &[TaskSpec] = &[
 /// without it.
 pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     let (node, shard, writer) = (&parts.node, &parts.shard, &parts.writer);
-    let (calls, members, backups) = (&parts.calls, &parts.members, &parts.backups);
+    let (calls, members) = (&parts.calls, &parts.members);
     let mut tasks = Vec::new();
     let mut spawn =
         |what, task: BoxFuture<'static, ()>| tasks.push(tokio::spawn(node.fatal.clone().guard(what, task)));
-    for &(name, runs_on, pause, throttle, round) in TASKS {
+    let repeat = |&(name, runs_on, pause, throttle, round): &TaskSpec| {
         let (parts, task) = (parts.clone(), parts.duties.add(name, runs_on, throttle(), writer));
-        spawn(
-            name,
-            async move { task.repeat(pause, || round(&parts, &task)).await }.boxed(),
-        );
+        async move { task.repeat(pause, || round(&parts, &task)).await }.boxed()
+    };
+    for task in TASKS_BELOW_FLOOR {
+        spawn(task.0, repeat(task));
     }
-    spawn(
-        "the number of voters",
-        standbys::maintain_voter_count(calls.clone()).boxed(),
-    );
+    let changing = TASKS.iter().map(|task| (task.0, repeat(task)));
+    for (what, task) in changing.chain(loops_that_write(parts)) {
+        let shard = shard.clone();
+        let at_floor = async move {
+            shard.wait_for_floor().await;
+            task.await;
+        };
+        spawn(what, at_floor.boxed());
+    }
     spawn("the sequencer", sequencer::run(writer.clone()).boxed());
     spawn("the budget", adjust_bulk_concurrency(shard.clone()).boxed());
     spawn(
@@ -143,10 +155,6 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
     spawn("opening keys", unwrapping.boxed());
     spawn("tokens", privacy::root_key::renew_tokens(shard.clone()).boxed());
     if node.config.ledger_place().is_some() {
-        spawn(
-            "the ledger",
-            privacy::ledger::copy_periodically(parts.privacy.clone()).boxed(),
-        );
         spawn("the fence", fence::poll_for_fence(writer.clone()).boxed());
         spawn(
             "the note of the last stop",
@@ -159,14 +167,28 @@ pub fn start(parts: &Arc<Observer>, health: &Health) -> Vec<JoinHandle<()>> {
             certificates::reload_periodically(shard.clone()).boxed(),
         );
     }
-    if node.config.backup.is_some() {
-        spawn("archiving the log", backups::archive_log(backups.clone()).boxed());
-        spawn(
-            "making backups",
-            backups::make_full_backups(backups.clone()).boxed(),
-        );
-    }
     tasks
+}
+
+/// The tasks with a loop of their own that change the membership or the backup location.
+fn loops_that_write(parts: &Observer) -> Vec<(&'static str, BoxFuture<'static, ()>)> {
+    let voters = standbys::maintain_voter_count(parts.calls.clone());
+    let mut loops = vec![("the number of voters", voters.boxed())];
+    if parts.node.config.ledger_place().is_some() {
+        let copying = privacy::ledger::copy_periodically(parts.privacy.clone());
+        loops.push(("the ledger", copying.boxed()));
+    }
+    if parts.node.config.backup.is_some() {
+        loops.push((
+            "archiving the log",
+            backups::archive_log(parts.backups.clone()).boxed(),
+        ));
+        loops.push((
+            "making backups",
+            backups::make_full_backups(parts.backups.clone()).boxed(),
+        ));
+    }
+    loops
 }
 
 /// Waits until this node has reapplied all writes that were acknowledged before it started. This

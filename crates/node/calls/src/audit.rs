@@ -8,9 +8,7 @@
 //!
 //! Each record is also a line in the node's own log, from where it can be shipped.
 //!
-//! During an election, batches wait in memory. If there are too many, the oldest are dropped. Until
-//! an upgrade is finalized, records of a kind that the previous release cannot read are not stored.
-//! Only the nodes' own logs have them.
+//! During an election, batches wait in memory. If there are too many, the oldest are dropped.
 
 mod buffer;
 mod storage;
@@ -25,11 +23,8 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use holdfast_node_base::steady_time::FOLLOWED_CLOCK_STEP_MS_MAX;
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
-use holdfast_types::{
-    AccountId, AuditEntry, AuditGroup, AuditKind, AuditedCall, Feature, Millis, RealmNumber,
-};
+use holdfast_types::{AccountId, AuditEntry, AuditGroup, AuditKind, AuditedCall, Millis, RealmNumber};
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::check::Check;
 use holdfast_wire::internal::{AuditPart, AuditStep};
@@ -337,7 +332,7 @@ pub async fn flush_periodically(calls: Arc<Calls>) {
 pub async fn flush(calls: &Calls) {
     let mut waiting = calls.audit.waiting.lock().await;
     waiting.batch_new_records(calls);
-    if !is_audit_log_available(&calls.shard) {
+    if !calls.shard.has_reached_floor() {
         return;
     }
     while let Some((step, _)) = waiting.steps.front() {
@@ -353,21 +348,6 @@ pub async fn flush(calls: &Calls) {
 /// call's deadline, and leaves the records to a later flush.
 pub async fn flush_before_answer(calls: &Calls, deadline: Deadline) {
     drop(tokio::time::timeout(FLUSH_WAIT_MAX.min(deadline.remaining() / 2), flush(calls)).await);
-}
-
-/// Whether the cluster's feature level allows storing the audit log.
-pub fn is_audit_log_available(shard: &Shard) -> bool {
-    feature_level::is_available(shard, Feature::AuditLog)
-}
-
-/// The feature that the cluster needs before all members can read audit records of this kind.
-fn feature_for_audit_kind(kind: AuditKind) -> Feature {
-    match kind {
-        AuditKind::Act | AuditKind::Export | AuditKind::CredentialRead | AuditKind::Refusal => {
-            Feature::AuditLog
-        }
-        AuditKind::Read | AuditKind::Purge => Feature::AuditOfReads,
-    }
 }
 
 async fn store_batch(calls: &Calls, step: &AuditStep) -> Result<(), Failure> {
@@ -398,16 +378,10 @@ impl PendingBatches {
             let mut parts = Vec::new();
             for (kind, groups) in part.by_kind() {
                 log_records(kind, &groups);
-                // Skip kinds of records that the previous release does not know, because its leader
-                // would refuse the whole batch.
-                if feature_for_audit_kind(kind) == Feature::AuditLog
-                    || feature_level::is_available(&calls.shard, feature_for_audit_kind(kind))
-                {
-                    parts.push(AuditPart {
-                        kind: kind as u32,
-                        records: schema::audit::encode(time, kind, &groups),
-                    });
-                }
+                parts.push(AuditPart {
+                    kind: kind as u32,
+                    records: schema::audit::encode(time, kind, &groups),
+                });
             }
             if !parts.is_empty() {
                 let step = AuditStep {
@@ -419,10 +393,7 @@ impl PendingBatches {
             }
         }
         while self.steps.len() > PENDING_BATCHES_MAX {
-            let dropped = self.steps.pop_front().map_or(0, |(_, records)| records as u64);
-            if is_audit_log_available(&calls.shard) {
-                lost += dropped;
-            }
+            lost += self.steps.pop_front().map_or(0, |(_, records)| records as u64);
         }
         if lost > 0 {
             metrics::counter!(AUDIT_RECORDS_LOST_TOTAL).increment(lost);

@@ -96,10 +96,6 @@ holdfast_api::for_each_unary_method!(method);
 #[macro_export]
 macro_rules! for_each_step {
     ($each:ident) => {
-        $each! { ImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(WorkKind::Item),
-        |step| Some(&step.parent) }
-        $each! { ExtendedImportStep -> v1::ImportItemResult, IMPORT_ACCOUNTS.callers, Some(WorkKind::Item),
-        |extended| Some(&extended.step.as_ref()?.parent) }
         $each! { ImportSteps -> v1::ImportResultBatch, IMPORT_ACCOUNTS.callers, Some(WorkKind::Item),
         |steps| Some(&steps.options.as_ref()?.parent) }
         // The following requests need no admission permit, because a stream or a node sends only
@@ -148,8 +144,6 @@ mod tests {
         let found = [
             name_and_callers::<v1::CreateAccountRequest>(),
             name_and_callers::<v1::GetAccessRequest>(),
-            name_and_callers::<internal::ImportStep>(),
-            name_and_callers::<internal::ExtendedImportStep>(),
             name_and_callers::<internal::ImportSteps>(),
             name_and_callers::<internal::ImportCheckpoint>(),
             name_and_callers::<internal::BackupStep>(),
@@ -158,8 +152,6 @@ mod tests {
         let promised = [
             ("holdfast.v1.AccountService/CreateAccount", importers),
             ("holdfast.v1.AccessService/GetAccess", Callers::With(&[])),
-            ("holdfast.internal.v1.ImportStep", importers),
-            ("holdfast.internal.v1.ExtendedImportStep", importers),
             ("holdfast.internal.v1.ImportSteps", importers),
             ("holdfast.internal.v1.ImportCheckpoint", importers),
             ("holdfast.internal.v1.BackupStep", Callers::All),

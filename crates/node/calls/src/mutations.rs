@@ -11,7 +11,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::random::random;
 use holdfast_node_shard::collections;
 use holdfast_node_shard::{Shard, reads, realms, rules};
-use holdfast_node_write::{self as write, Answer, Done, Writer, feature_level, features, proposal};
+use holdfast_node_write::{self as write, Answer, Done, Writer, proposal};
 use holdfast_types::{AuditKind, Realm, RealmId, Rejection, Role, Secret};
 use holdfast_wire::convert::{accounts, mutations};
 use holdfast_wire::status::Reason;
@@ -89,9 +89,8 @@ pub async fn prepare_requests(
 }
 
 /// Executes many requests through the write path, and returns an answer for each. The requests are
-/// queued only once the future `turn` completes. They take effect in order and in one log entry,
-/// except at feature level 1 (release 0.1.0). The future is boxed for the same reason as in
-/// [`execute`].
+/// queued only once the future `turn` completes. They take effect in order and in one log entry.
+/// The future is boxed for the same reason as in [`execute`].
 pub fn execute_all<'a>(
     calls: &'a Calls,
     prepared: Vec<PreparedRequest>,
@@ -128,20 +127,13 @@ pub fn execute_all<'a>(
     })
 }
 
-/// Checks that all members can read the rows of this mutation, and that its caller may use its
-/// collections. Returns the realm.
+/// Checks that the caller of this mutation may use its collections. Returns the realm.
 async fn check_mutation(
     writer: &Writer,
     mutation: &mutations::WriteRequest,
     call: &Call,
 ) -> Result<Arc<Versioned<Realm>>, Failure> {
     let realm = realm_of(&writer.shard, mutation, call).await?;
-    feature_level::ensure_feature(
-        writer,
-        features::required_by_operation(&mutation.operation),
-        call.deadline,
-    )
-    .await?;
     if let Some(transaction) = mutation.operation.transaction() {
         collections::require_access_for_steps(&writer.shard, &call.caller, &realm.value, transaction)?;
     }

@@ -25,8 +25,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::FORWARDED_TOTAL;
 use holdfast_node_base::stages::{self, Stage};
 use holdfast_node_shard::Shard;
-use holdfast_node_write::feature_level;
-use holdfast_types::{Feature, NodeId};
+use holdfast_types::NodeId;
 use holdfast_wire::internal::ForwardRequest;
 use holdfast_wire::status::{ErrorView, Problem, Reason, reason_is_final_for_request_id};
 
@@ -51,12 +50,6 @@ const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(10);
 pub trait ExecuteOnLeader<Layer>: Forwardable {
     /// Whether a retry on the next leader resumes the work that the previous leader began.
     const RESUMES_ON_NEXT_LEADER: bool = Self::IDEMPOTENT;
-
-    /// The feature that all members must support before the request is forwarded. Without it, a
-    /// leader of an older release would ignore one of the request's fields.
-    fn feature(&self) -> Option<Feature> {
-        None
-    }
 
     /// Executes the request on the leader. Any other node returns [`Reason::NotLeader`]. `permit`
     /// is released when the work has ended, which may be after the caller stopped waiting.
@@ -89,7 +82,6 @@ struct MutationProperties {
 
 /// A type-erased mutation.
 trait TypeErasedMutation: Send {
-    fn feature(&self) -> Option<Feature>;
     fn exchange(&mut self) -> &mut dyn TypeErasedRequest;
     /// Executes the mutation on this node, and stores the response.
     fn run<'a>(
@@ -103,10 +95,6 @@ trait TypeErasedMutation: Send {
 struct TypedMutation<'m, Layer, M: Forwardable>(RequestAndResponse<'m, M>, PhantomData<fn(Layer)>);
 
 impl<Layer, M: ExecuteOnLeader<Layer>> TypeErasedMutation for TypedMutation<'_, Layer, M> {
-    fn feature(&self) -> Option<Feature> {
-        self.0.request.feature()
-    }
-
     fn exchange(&mut self) -> &mut dyn TypeErasedRequest {
         &mut self.0
     }
@@ -152,6 +140,10 @@ async fn run_with_retries(
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<(), Failure> {
+    // A leader of an older release would ignore the fields that it does not know.
+    if !calls.shard.has_reached_floor() {
+        calls.shard.require_floor(call.deadline).await?;
+    }
     let mut give_up = call.deadline.at_most(LEADER_WAIT_TIMEOUT);
     let mut leadership = calls.shard.group.leadership();
     let mut pause = BACKOFF_MIN;
@@ -254,9 +246,6 @@ async fn forward_mutation(
     // Check the certificate before forwarding. It may expire during a long import, and the leader
     // does not know its validity period.
     access::check_caller_certificate_and_token(shard, call)?;
-    if let Some(feature) = mutation.feature() {
-        Box::pin(feature_level::require_available(shard, feature, call.deadline)).await?;
-    }
     let answer = send_to_leader(shard, leader, mutation.exchange(), call)?;
     reached!("router.forwarded");
     let result = answer.await;

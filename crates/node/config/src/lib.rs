@@ -283,8 +283,7 @@ pub struct LimitsSection {
     /// these items, is refused before it is decoded.
     pub max_message_bytes: usize,
     /// Maximum number of items of one import in progress at once. A larger window uses more cores
-    /// and concurrent disk reads. Until an upgrade from release 0.1.0 is finalized, at most 256 are
-    /// in progress. Default: 1024.
+    /// and concurrent disk reads. Default: 1024.
     pub import_window: usize,
     /// Maximum number of rows that a list call reads before it returns a page token. Default:
     /// 20000.

@@ -13,7 +13,6 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::{Writer, proposal};
 use holdfast_storage::schema::ledger;
-use holdfast_types::Feature;
 use holdfast_wire::v1;
 use tokio::time::Instant;
 
@@ -65,7 +64,7 @@ pub async fn poll_for_fence(writer: Arc<Writer>) {
             tracing::warn!(%error, "it cannot be checked whether a restore has replaced this cluster");
         }
         has_failed = found.is_err();
-        if let (Ok(found), true) = (found, leads && shard.has(Feature::Erasures)) {
+        if let (Ok(found), true) = (found, leads) {
             store_fence(&writer, &found).await;
         }
     }

@@ -21,13 +21,13 @@ pub mod fence;
 pub mod indexing;
 pub mod item_cleanup;
 pub mod log_clock;
+pub mod migrations;
 pub mod privacy;
 pub mod realms;
 pub mod retention;
 pub mod runner;
 pub mod scrubbing;
 pub mod stopping;
-pub mod upgrades;
 
 use std::time::Duration;
 

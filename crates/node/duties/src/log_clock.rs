@@ -22,10 +22,10 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::steady_time::{FOLLOWED_CLOCK_STEP_MS_MAX, SteadyTimeReading};
 use holdfast_node_shard::Shard;
+use holdfast_node_write::Writer;
 use holdfast_node_write::proposal::{self, ProposalOutcome, proposal_outcome};
-use holdfast_node_write::{Writer, feature_level};
 use holdfast_storage::schema::{self, Record, clock::Clock};
-use holdfast_types::{Correction, Feature, Millis, Stamp, approximate_duration_text};
+use holdfast_types::{Correction, Millis, Stamp, approximate_duration_text};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
@@ -69,7 +69,7 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
         steady.leap_ms() > 0 && apart >= CLOCK_JUMP_IGNORED_FOR && now.wall_time() <= Stamp::TIME_MAX;
     if steady.is_after_outage() || has_lasted {
         now.jump_forward(!steady.is_witnessed).await
-    } else if now.can_set_log_clock_back() && shard.has(Feature::ClockCorrection) {
+    } else if now.can_set_log_clock_back() {
         now.set_log_clock_back(Millis(u64::MAX), false).await
     } else if (1..=now.log.millis().0).contains(&recorded.confirm_time_ms) && steady.apart_ms == 0 {
         now.confirm_jump().await
@@ -84,7 +84,7 @@ pub async fn advance(writer: &Writer) -> Result<(), Failure> {
 /// building. On an overloaded machine, where building takes seconds, ticks would keep all large
 /// entries from taking effect. So ticks are rarer while writes are queued.
 async fn tick(writer: &Writer, now: &ClockReadings<'_>) -> Result<(), Failure> {
-    let is_busy = now.shard.uses_sequencer() && writer.waiting() > 0;
+    let is_busy = writer.waiting() > 0;
     let behind = now.steady.time.0.saturating_sub(now.log.millis().0);
     if Duration::from_millis(behind)
         >= if is_busy {
@@ -100,15 +100,11 @@ async fn tick(writer: &Writer, now: &ClockReadings<'_>) -> Result<(), Failure> {
 
 /// Adopts the wall clocks as the cluster's time, because an operator has confirmed them. This node
 /// must lead.
-pub async fn confirm_wall_clocks(
-    writer: &Writer,
-    deadline: Deadline,
-) -> Result<ConfirmedClockChange, Failure> {
+pub async fn confirm_wall_clocks(writer: &Writer) -> Result<ConfirmedClockChange, Failure> {
     let shard = &*writer.shard;
     let mut now = ClockReadings::of(shard)?;
     let set_back_ms = now.steady.backward_jump_ms();
     if set_back_ms > 0 {
-        feature_level::ensure_feature(writer, Feature::ClockCorrection, deadline).await?;
         // While the log clock was ahead, the deduplication records of requests up to this time may
         // have been deleted as expired. So older request IDs must be refused.
         let floor = now.wall_time().plus(CLOCK_SKEW_MS_MAX);
@@ -264,13 +260,9 @@ pub fn alarm_condition(shard: &Shard) -> Option<Condition> {
         .filter(|_| shard.leadership().is_me)?;
     let (steady, record, floor) = (now.steady, &now.record.value, shard.group.state().request_floor);
     let what = if steady.backward_jump_ms() > 0 {
-        let upgrade = match shard.has(Feature::ClockCorrection) {
-            true => "",
-            false => "finish the upgrade and ",
-        };
         format!(
             "the cluster's time is {} ahead of the nodes' wall clocks. {DEFERRED_WORK_TEXT} wait for the wall clocks. If these \
-             are wrong, correct them. If they are right, {upgrade}{CONFIRM_HINT}",
+             are wrong, correct them. If they are right, {CONFIRM_HINT}",
             approximate_duration_text(steady.backward_jump_ms())
         )
     } else if steady.leap_ms() > 0 && steady.is_witnessed {

@@ -80,7 +80,11 @@ pub async fn wait_for_confirmed_state(shard: &Shard) {
 pub async fn archive_remaining_log(shard: &Arc<Shard>, backups: &Arc<Backups>, deadline: Instant) {
     let (config, status) = (&shard.node.config, shard.group.status());
     let is_voter = status.voter_sets.iter().flatten().any(|id| *id == status.node_id);
-    let Some(location) = config.ledger_place().filter(|_| is_voter) else {
+    // Below the floor, older members still use the location, and could not read these files.
+    let Some(location) = config
+        .ledger_place()
+        .filter(|_| is_voter && shard.has_reached_floor())
+    else {
         return;
     };
     let warn = |why: &str| {

@@ -11,8 +11,8 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{CLUSTER_CALLER, Call};
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::{Shard, reads};
-use holdfast_node_write::{Writer, feature_level};
-use holdfast_types::{Actor, Feature, FieldViolation, Location, NodeId, Rejection};
+use holdfast_node_write::Writer;
+use holdfast_types::{Actor, FieldViolation, Location, NodeId, Rejection};
 use holdfast_wire::convert::members::{self, MembershipChangeOptions};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
@@ -136,10 +136,6 @@ async fn add_member(
                 });
             }
         }));
-    }
-    if location.read_replica && !feature_level::is_available(shard, Feature::ReadReplicas) {
-        // A leader of release 0.2.0 would treat a read replica as a standby, and make it a voter.
-        feature_level::ensure_feature(writer, Feature::ReadReplicas, call.deadline).await?;
     }
     // Store the node's location, which has the read replica flag, before adding the node. Otherwise
     // the leader could mistake a read replica for a standby, and promote it.

@@ -54,14 +54,14 @@ struct KnownDivergences {
 }
 
 /// The voter sets. There are two during joint consensus.
-struct VoterSets(Vec<Vec<NodeId>>);
+pub(crate) struct VoterSets(pub(crate) Vec<Vec<NodeId>>);
 
 impl VoterSets {
     fn contains(&self, node: NodeId) -> bool {
         self.0.iter().any(|voters| voters.contains(&node))
     }
 
-    fn have_majority(&self, is_counted: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn have_majority(&self, is_counted: impl Fn(NodeId) -> bool) -> bool {
         let counted = |voters: &[NodeId]| voters.iter().filter(|node| is_counted(**node)).count();
         !self.0.is_empty() && self.0.iter().all(|voters| counted(voters) * 2 > voters.len())
     }
@@ -100,10 +100,6 @@ pub(crate) fn confirm_state_if_digests_match(shard: &Shard, other: &ReplicaRepor
     let is_same = |theirs: &&StateDigest| shard.group.digest_after(theirs.index) == Some(theirs.digest);
     if let Some(index) = other.digests.iter().filter(is_same).map(|same| same.index).max() {
         shard.group.confirm_state(index);
-    } else if other.digests.is_empty() && other.applied > 0 && shard.group.is_state_confirmed() {
-        // A member of release 0.1.0 reports no digests, so it can never confirm this node's state.
-        // Treat the state as confirmed, or log archiving would wait for that member's upgrade.
-        shard.group.confirm_state(shard.group.applied_index());
     }
 }
 

@@ -32,12 +32,16 @@ pub enum WriteBlocker {
     /// The node cannot unwrap a data key that encrypts secrets.
     #[error("it lacks a key for secrets")]
     Locked,
+    /// The cluster's feature level is too low for this release.
+    #[error("its release is too new for the cluster's feature level")]
+    BelowFloor,
 }
 
 /// Why this node would refuse writes as the leader, if it would.
 pub fn write_blocker(shard: &Shard) -> Option<WriteBlocker> {
     let clock = shard.clock_fault().map(WriteBlocker::Clock);
     clock
+        .or_else(|| shard.awaits_raise().then_some(WriteBlocker::BelowFloor))
         .or_else(|| shard.node.disk.nearly_full().then_some(WriteBlocker::DiskFull))
         .or_else(|| {
             (shard.node.started.elapsed() >= KEY_UNWRAP_GRACE && shard.is_locked())
@@ -47,8 +51,7 @@ pub fn write_blocker(shard: &Shard) -> Option<WriteBlocker> {
 
 /// Whether the member with this report could accept writes, and is not draining.
 pub(super) fn can_lead(report: &ReportReply) -> bool {
-    // Releases before 0.5.0 do not set `unfit`, so check `disk_nearly_full` too.
-    !report.draining && !report.disk_nearly_full && report.unfit.is_empty()
+    !report.draining && report.unfit.is_empty()
 }
 
 /// The backoff state of this node's leadership transfers.
@@ -72,15 +75,8 @@ impl TransferBackoff {
         };
         let deadline = Instant::now() + LEADER_TRANSFER_TIMEOUT;
         let others = voter_reports(shard, &shard.group.status(), deadline).await;
-        // A voter of an earlier release does not report a clock fault, so skip voters whose clock
-        // is as wrong as this node's.
-        let shares_clock = |report: &ReportReply| {
-            let apart_ms = report.wall_ms.abs_diff(shard.node.clock.now().0);
-            matches!(obstacle, WriteBlocker::Clock(_))
-                && apart_ms <= shard.node.config.limits.clock_offset_ms_max
-        };
         let reports = others.into_iter().filter_map(|(_, report)| report);
-        let fit = reports.filter(|report| can_lead(report) && !shares_clock(report));
+        let fit = reports.filter(can_lead);
         let Some(to) = fit
             .max_by_key(|report| report.last_log_index)
             .map(|report| report.node_id)
@@ -91,9 +87,10 @@ impl TransferBackoff {
         tracing::warn!(to, "this node hands leadership over, because {obstacle}");
         if let Err(error) = shard.group.transfer_leadership(Some(to), &[], deadline).await {
             tracing::warn!(to, %error, "leadership could not be handed over");
-            // Backoff protects writes from repeated transfers. A leader with a wrong clock accepts
-            // no writes anyway, so it retries without backoff.
-            self.failed = (!matches!(obstacle, WriteBlocker::Clock(_))).then(Instant::now);
+            // Backoff protects writes from repeated transfers. A leader that accepts no writes at
+            // all retries without backoff.
+            let accepts_none = matches!(obstacle, WriteBlocker::Clock(_) | WriteBlocker::BelowFloor);
+            self.failed = (!accepts_none).then(Instant::now);
         }
     }
 }

@@ -9,7 +9,7 @@
 //! digests, and `divergence` compares the digests. `node_id` gives a node with an empty disk a new
 //! ID, and `auto_join` has it added without an operator. `zones` keeps the leader in a preferred
 //! zone. `reachability` tracks which members can reach each other, and `removal` informs nodes that
-//! have missed their own removal.
+//! have missed their own removal. `floor` raises a cluster of an old release after a full stop.
 #![forbid(unsafe_code)]
 
 pub mod auto_join;
@@ -17,6 +17,7 @@ pub mod bootstrap;
 mod changes;
 pub mod divergence;
 pub mod fitness;
+pub mod floor;
 mod initial_members;
 pub mod joining;
 pub mod leadership;

@@ -49,9 +49,6 @@ async fn fetch_overview(
             Some(overview) => return overview,
             None => "it sent an empty response".to_owned(),
         },
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            "it runs an earlier release, which does not report this".to_owned()
-        }
         Ok(Err(status)) => format!("it does not respond: {}", status.message()),
         Err(_) => format!("it did not respond within {} ms", timeout.as_millis()),
     };

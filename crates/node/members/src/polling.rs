@@ -148,11 +148,6 @@ async fn poll_member(
     let reply = reply.inspect_err(|refusal| members.shard.note_refusal(member.id, refusal));
     let reply = reply.inspect_err(|refusal| removal::stop_if_removed(&members.shard, refusal));
     let report = reply.ok()?.into_inner();
-    // Releases before 0.4.0 also answer a node from another bootstrap, so check the directory ID.
-    let directory = members.shard.group.directory_of(member.id);
-    if report.joined && directory.is_some_and(|known| known != report.directory[..]) {
-        return None;
-    }
     joining::stop_if_removed(&members.shard, &report);
     if report.steady_stamp != 0 {
         let steady_time = &members.node.steady_time;

@@ -49,6 +49,7 @@ pub(crate) fn readiness(observer: &Observer) -> Readiness {
         // writes to the restored cluster.
         Phase::Serving if shard.successor().is_some() => Readiness::Replaced,
         Phase::Serving if shard.group.is_suspect() => Readiness::NoQuorum,
+        Phase::Serving if shard.awaits_raise() => Readiness::NeedsFullStop,
         Phase::Serving if shard.is_locked() => Readiness::NoKey,
         Phase::Serving if has_caught_up && shard.node.config.node.read_replica => Readiness::Ready,
         // A new node hears the leader's heartbeats before it gets any log entries, so knowing a

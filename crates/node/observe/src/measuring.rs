@@ -7,7 +7,7 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::access;
 use holdfast_node_duties::{backups, certificates, fence, log_clock};
-use holdfast_node_members::{bootstrap, divergence, rebuilding, roster, zones};
+use holdfast_node_members::{bootstrap, divergence, floor, rebuilding, roster, zones};
 use holdfast_storage::engine::WriteStallState;
 use holdfast_wire::v1;
 
@@ -120,6 +120,7 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
     if !observer.members.contacts.has_later_term(status.term) {
         found.extend(lagging);
     }
+    found.extend(floor::alarm_condition(&observer.members));
     found.extend(log_clock::alarm_condition(&observer.shard));
     found.extend(fence::alarm_condition(&observer.shard));
     found.extend(certificates::alarm_conditions(&observer.node));

@@ -24,7 +24,9 @@ pub fn node_status(observer: &Observer) -> v1::NodeStatus {
             v1::ServingState::Starting
         }
         Phase::Serving if observer.shard.group.confirmed_leader().is_none() => v1::ServingState::NoQuorum,
-        Phase::Serving if !health::has_caught_up(observer) => v1::ServingState::Starting,
+        Phase::Serving if !health::has_caught_up(observer) || observer.shard.awaits_raise() => {
+            v1::ServingState::Starting
+        }
         Phase::Serving => v1::ServingState::Serving,
         Phase::Draining | Phase::Stopping | Phase::Stopped => v1::ServingState::Draining,
     };

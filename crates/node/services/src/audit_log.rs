@@ -12,7 +12,6 @@ use holdfast_api::methods;
 use holdfast_node_base::admission::ResponseReservation;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_calls::audit::is_audit_log_available;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
@@ -40,7 +39,7 @@ pub(super) async fn read_page(
     let filter = &list.filter;
     let mut answer = v1::ListAuditRecordsResponse {
         consistency_token: shard.token(realms::DEFAULT, fresh.index),
-        stores_records: is_audit_log_available(shard),
+        stores_records: true,
         ..v1::ListAuditRecordsResponse::default()
     };
     let (mut read, mut bytes, mut draft) = (0, 0, ResponseReservation::default());

@@ -218,8 +218,12 @@ impl<'a> CallGroup<'a> {
     }
 
     /// Refuses a caller without a role for this method. Reads check before and after they take
-    /// their view, because the read barrier may bring newer access rules.
+    /// their view, because the read barrier may bring newer access rules. Below the floor, it also
+    /// refuses all methods that serve data.
     pub(super) async fn check_roles(&self) -> Result<(), Failure> {
+        if !self.calls.shard.has_reached_floor() && WorkKind::of(self.method).is_some() {
+            self.calls.shard.require_floor(self.call.deadline).await?;
+        }
         access::admit(&self.calls.shard, self.method.callers, &self.call).await
     }
 

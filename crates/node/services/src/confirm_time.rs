@@ -37,7 +37,7 @@ impl ExecuteOnLeader<Service> for v1::ConfirmTimeRequest {
             );
             return Err(Rejection::Invalid(vec![FieldViolation::new("time", why)]).into());
         }
-        let done = Box::pin(log_clock::confirm_wall_clocks(&calls.writer, call.deadline)).await?;
+        let done = Box::pin(log_clock::confirm_wall_clocks(&calls.writer)).await?;
         tracing::info!(
             actor = actor.actor,
             reason = actor.reason,

@@ -21,7 +21,7 @@ use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::consumer::{self, Consumer};
 use holdfast_storage::schema::realm;
-use holdfast_types::{Feature, FieldViolation, Millis, RealmNumber, Rejection, Role, Stamp};
+use holdfast_types::{FieldViolation, Millis, RealmNumber, Rejection, Role, Stamp};
 use holdfast_wire::convert::cursor::Cursor;
 use holdfast_wire::convert::{privacy as messages, time};
 use holdfast_wire::status::{Problem, Reason};
@@ -81,8 +81,7 @@ impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
             if let LiveOrPurgedRealm::Present(found) = &known {
                 mutation.guards.push(realm::guard(found));
             }
-            Ok(WriteDecision::write(mutation, (number, row.value, missed))
-                .requiring_feature(Feature::Erasures, call.deadline))
+            Ok(WriteDecision::write(mutation, (number, row.value, missed)))
         };
         let changed = calls
             .writer
@@ -90,8 +89,7 @@ impl ExecuteOnLeader<Service> for v1::AcknowledgeChangesRequest {
             .await?;
         let (number, consumer, missed) = changed.value;
         let gap = missed.map(|missed| describe_missed_purge(&self.consumer, &missed));
-        // Also log the missed purge, because clients before 0.4.0 do not show the response's `gap`
-        // field.
+        // The operator must learn of the gap too, even if the consumer ignores it.
         if let Some(why) = gap.as_ref().filter(|_| changed.is_written) {
             tracing::warn!(realm = %name, why, "a consumer has missed a purge");
         }

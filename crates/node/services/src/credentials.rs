@@ -14,7 +14,7 @@ use holdfast_node_calls::{Calls, audit};
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_write::Done;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{AccountId, CredentialId, Feature};
+use holdfast_types::{AccountId, CredentialId};
 use holdfast_wire::convert::credentials as messages;
 use holdfast_wire::convert::mutations;
 use holdfast_wire::v1::credential_service_server::CredentialService;
@@ -106,23 +106,11 @@ fn credential_id_of(operation: &accounts::Operation) -> Option<CredentialId> {
     }
 }
 
-fn feature_required_to_keep_session(session: Option<&v1::KeptSession>) -> Option<Feature> {
-    session.map(|session| match session.required {
-        true => Feature::RequiredSessions,
-        false => Feature::Sessions,
-    })
-}
-
 /// Implements the mutations whose response contains the credential.
 macro_rules! credential_mutations {
-    ($($request:ident => $convert:path, $feature:expr;)*) => {
+    ($($request:ident => $convert:path;)*) => {
         $(
             impl ExecuteOnLeader<Service> for v1::$request {
-                fn feature(&self) -> Option<Feature> {
-                    let feature: fn(&Self) -> Option<Feature> = $feature;
-                    feature(self)
-                }
-
                 async fn run(
                     self,
                     calls: &Calls,
@@ -148,18 +136,11 @@ macro_rules! credential_mutations {
 }
 
 credential_mutations! {
-    AddCredentialRequest => messages::add_credential,
-        |add| feature_required_to_keep_session(add.kept_session.as_ref()).max((!add.account_etag.is_empty()).then_some(Feature::Undo));
-    ReplaceCredentialRequest => messages::replace_credential,
-        |new| feature_required_to_keep_session(new.kept_session.as_ref()).max(new.same_password.then_some(Feature::Sessions));
+    AddCredentialRequest => messages::add_credential;
+    ReplaceCredentialRequest => messages::replace_credential;
 }
 
 impl ExecuteOnLeader<Service> for v1::RevokeCredentialRequest {
-    fn feature(&self) -> Option<Feature> {
-        let of_etag = (!self.account_etag.is_empty()).then_some(Feature::Undo);
-        feature_required_to_keep_session(self.kept_session.as_ref()).max(of_etag)
-    }
-
     async fn run(
         self,
         calls: &Calls,
@@ -188,17 +169,6 @@ impl ExecuteOnLeader<Service> for v1::RecordLoginRequest {
 }
 
 impl ExecuteOnLeader<Service> for v1::CompleteLoginRequest {
-    fn feature(&self) -> Option<Feature> {
-        let has_stamp = self
-            .session
-            .as_ref()
-            .is_some_and(|one| !one.session_stamp.is_empty());
-        Some(match has_stamp && self.result() == v1::LoginResult::Success {
-            true => Feature::Sessions,
-            false => Feature::WholeLogins,
-        })
-    }
-
     async fn run(
         self,
         calls: &Calls,

@@ -131,6 +131,7 @@ pub(super) async fn execute(
         return Err(shard.not_leader());
     }
     shard.node.require_not_stopping()?;
+    shard.require_floor_now()?;
     let permit = match handler.work {
         Some(work) => Some(Arc::new(shard.admit(work, request.len())?)),
         None => None,

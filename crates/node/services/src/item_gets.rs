@@ -7,7 +7,7 @@ use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::RowExpectation;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{Account, Feature, Item, ItemObstacle, Millis, RealmId, Rejection};
+use holdfast_types::{Account, Item, ItemObstacle, Millis, RealmId, Rejection};
 use holdfast_wire::convert::accounts::{state, to_message};
 use holdfast_wire::convert::items::{self as messages, GetItems, LookupItem};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -78,11 +78,6 @@ impl PointRead for v1::LookupItemRequest {
 
     fn query(&self) -> Result<LookupItem, Rejection> {
         messages::lookup_item(self)
-    }
-
-    fn feature(&self) -> Option<Feature> {
-        // A node of an earlier release would ignore `read_mask`, and return no account.
-        self.read_mask.is_some().then_some(Feature::Sessions)
     }
 }
 

@@ -13,7 +13,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{execute, execute_all, prepare_requests};
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_write::Done;
-use holdfast_types::{Feature, Item, RealmId};
+use holdfast_types::{Item, RealmId};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
 use holdfast_wire::v1;
@@ -68,14 +68,9 @@ impl ResponseOptions {
 }
 
 macro_rules! item_mutations {
-    ($($request:ident => $convert:ident, $respond:expr $(, needs $feature:expr)?;)*) => {
+    ($($request:ident => $convert:ident, $respond:expr;)*) => {
         $(
             impl ExecuteOnLeader<Service> for v1::$request {
-                $(fn feature(&self) -> Option<Feature> {
-                    let feature: fn(&Self) -> Option<Feature> = $feature;
-                    feature(self)
-                })?
-
                 async fn run(
                     self,
                     calls: &Calls,
@@ -95,33 +90,16 @@ macro_rules! item_mutations {
 }
 
 item_mutations! {
-    PutItemRequest => put_item, put_item_response,
-        needs |put| (!put.session_stamp.is_empty()).then_some(Feature::Sessions);
+    PutItemRequest => put_item, put_item_response;
     UpdateItemRequest => update_item, update_item_response;
     DeleteItemRequest => delete_item, |_, _, _, consistency_token| v1::DeleteItemResponse { consistency_token };
     TakeItemRequest => take_item, take_item_response;
     IncrementItemRequest => increment_item, increment_item_response;
     DeleteCollectionRequest => delete_collection,
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
-    TransactRequest => transact, transact_response, needs required_feature;
+    TransactRequest => transact, transact_response;
     SlideSessionRequest => slide_session, slide_session_response;
-    RotateSessionRequest => rotate_session, rotate_session_response, needs |_| Some(Feature::WholeSessions);
-}
-
-fn required_feature(request: &v1::TransactRequest) -> Option<Feature> {
-    let of_parts = request.parts.iter().flat_map(|part| &part.writes);
-    let stamped = of_parts
-        .chain(&request.writes)
-        .filter(|write| !write.session_stamp.is_empty());
-    stamped
-        .map(|write| {
-            if write.is_login {
-                Feature::WholeSessions
-            } else {
-                Feature::Sessions
-            }
-        })
-        .max()
+    RotateSessionRequest => rotate_session, rotate_session_response;
 }
 
 fn slide_session_response(
@@ -248,10 +226,6 @@ fn transact_response(
 }
 
 impl ExecuteOnLeader<Service> for v1::BatchTransactRequest {
-    fn feature(&self) -> Option<Feature> {
-        self.transactions.iter().filter_map(required_feature).max()
-    }
-
     async fn run(
         self,
         calls: &Calls,

@@ -7,10 +7,9 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_write::feature_level;
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::{RowView, passkey_sweep};
-use holdfast_types::{Account, AccountId, AccountState, Credential, Feature, Identifier, LoginActivity};
+use holdfast_storage::schema::{RowView, migrations};
+use holdfast_types::{Account, AccountId, AccountState, Credential, Identifier, LoginActivity};
 use holdfast_wire::convert::credentials::{self as messages, LoginAccountSelector};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::status::{Problem, Reason};
@@ -94,7 +93,9 @@ impl LoginRows<'_> {
         Ok(match wanted {
             LoginAccountSelector::Passkey(raw_id) => match accounts::look_up_passkey(self, raw_id)? {
                 Some(account) => Ok((account, None)),
-                None if passkey_sweep::is_complete(self.rows.stored())? => Err(LoginLookupError::Passkey),
+                None if migrations::passkeys::is_complete(self.rows.stored())? => {
+                    Err(LoginLookupError::Passkey)
+                }
                 None => Err(LoginLookupError::PasskeyIndex),
             },
             LoginAccountSelector::Known(id) => match accounts::find_account(self, id)?.map(|row| row.value) {
@@ -113,7 +114,7 @@ impl LoginRows<'_> {
 }
 
 impl LoginLookupError {
-    fn into_failure(self, shard: &Shard) -> Failure {
+    fn into_failure(self) -> Failure {
         match self {
             LoginLookupError::Account(state) => Problem::account_not_readable(state).into(),
             LoginLookupError::Identifier | LoginLookupError::Disagreement => Failure::new(
@@ -124,9 +125,6 @@ impl LoginLookupError {
                 Reason::CredentialNotFound,
                 "no account has a passkey with this id",
             ),
-            LoginLookupError::PasskeyIndex if !feature_level::is_available(shard, Feature::WholePasskeys) => {
-                feature_level::upgrade_not_final_error()
-            }
             LoginLookupError::PasskeyIndex => {
                 let why = "the leader is still indexing the passkeys; until then, name the account";
                 let problem = Problem::new(Reason::IndexNotReady, why);
@@ -152,7 +150,7 @@ pub(super) async fn read_credential_list(
         }
         .read_login_data(&wanted)
     });
-    let login = login.await?.map_err(|missing| missing.into_failure(shard))?;
+    let login = login.await?.map_err(LoginLookupError::into_failure)?;
     let credentials = login.credentials.into_iter();
     Ok(v1::ListCredentialsResponse {
         credentials: credentials
@@ -189,13 +187,13 @@ pub(super) async fn login_record(
                 read.freshness = Freshness::default();
                 continue;
             }
-            Err(missing) => return Err(missing.into_failure(shard)),
+            Err(missing) => return Err(missing.into_failure()),
         };
         let is_wanted = |credential: &Credential| read.kinds.contains(&credential.value.kind());
         login.credentials.retain(is_wanted);
         return Ok(v1::GetLoginRecordResponse {
             consistency_token: fresh.token(),
-            session_stamp: fresh.session_stamp(&login.account)?,
+            session_stamp: fresh.session_stamp(&login.account),
             ..messages::login_record(
                 &fresh.realm().id,
                 login.account,

@@ -11,7 +11,7 @@ use holdfast_node_shard::Shard;
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{Feature, FieldViolation, Realm, Rejection};
+use holdfast_types::{FieldViolation, Realm, Rejection};
 use holdfast_wire::convert::mirror::{SetMirror, set_mirror};
 use holdfast_wire::convert::realms;
 use holdfast_wire::v1;
@@ -68,6 +68,6 @@ fn evaluate_set_mirror(
     }
     Ok(match request.validate_only {
         true => WriteDecision::keep(realm),
-        false => WriteDecision::write(mutation, realm).requiring_feature(Feature::Moves, call.deadline),
+        false => WriteDecision::write(mutation, realm),
     })
 }

@@ -11,7 +11,7 @@ use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_duties::item_cleanup;
 use holdfast_node_write::Done;
-use holdfast_types::{AccountId, Feature, Secret};
+use holdfast_types::{AccountId, Secret};
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::v1;
 
@@ -54,13 +54,9 @@ fn merge_accounts(request: v1::MergeAccountsRequest) -> Result<mutations::WriteR
 }
 
 macro_rules! account_mutations {
-    ($($request:ident => $convert:path $(, if $etag:ident)?;)*) => {
+    ($($request:ident => $convert:path;)*) => {
         $(
             impl ExecuteOnLeader<Service> for v1::$request {
-                $(fn feature(&self) -> Option<Feature> {
-                    (!self.$etag.is_empty()).then_some(Feature::Undo)
-                })?
-
                 async fn run(
                     self,
                     calls: &Calls,
@@ -90,8 +86,8 @@ account_mutations! {
     ChangeIdentifiersRequest => mutations::change_identifiers;
     DeleteAccountRequest => mutations::delete_account;
     UndeleteAccountRequest => mutations::undelete_account;
-    AddRestrictionRequest => lifecycle::add_restriction, if etag;
-    RemoveRestrictionRequest => lifecycle::remove_restriction, if etag;
+    AddRestrictionRequest => lifecycle::add_restriction;
+    RemoveRestrictionRequest => lifecycle::remove_restriction;
     PlaceLegalHoldRequest => lifecycle::place_legal_hold;
     LiftLegalHoldRequest => lifecycle::lift_legal_hold;
     PurgeAccountRequest => lifecycle::purge_account;

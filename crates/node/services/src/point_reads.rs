@@ -42,7 +42,7 @@ pub(crate) const WAITING_READ_OVERHEAD_BYTES: usize = 512;
 pub(crate) type ReplyFn<'r, R> =
     dyn FnMut(usize, Result<Response<ReadyResponse<R>>, Status>) -> bool + Send + 'r;
 
-/// Answers the calls of a group. They must have the same consistency and [`PointRead::feature`].
+/// Answers the calls of a group. They must have the same consistency.
 pub(crate) async fn answer_all<M: PointRead>(
     call_group: CallGroup<'_>,
     messages: &[M],
@@ -104,10 +104,10 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             Err(failure) => return self.fail_calls(0..self.messages.len(), &failure),
         };
         let queries = self.valid_queries();
-        let Some((first, query)) = queries.first() else {
+        let Some((_, query)) = queries.first() else {
             return;
         };
-        let source = ReadContext::of(calls, call, query, self.messages[*first].feature());
+        let source = ReadContext::of(calls, call, query);
         let Some(source) = leader_reads::wait_unless_lagging(&calls.shard, source).await else {
             reached!("reads.frame-lagged");
             let lagging = queries

@@ -12,10 +12,9 @@ use holdfast_node_duties::privacy::{self, retaining};
 use holdfast_node_shard::reads::read_barrier;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::feature_level;
 use holdfast_storage::schema::keys::{self, RECEIPT_KEY_ID};
 use holdfast_storage::schema::{self, ledger, visit};
-use holdfast_types::{Feature, Millis};
+use holdfast_types::Millis;
 use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::reads::PAGE_SIZE_MAX;
 use holdfast_wire::convert::{privacy as messages, time};
@@ -136,7 +135,6 @@ impl ExecuteOnLeader<Service> for v1::ForgetRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::context(self.context)?;
-        feature_level::ensure_feature(&calls.writer, Feature::Erasures, call.deadline).await?;
         read_barrier(&calls.shard, call.deadline).await?;
         let number = calls.shard.read_applied(ledger::last)?;
         let index =
@@ -158,12 +156,6 @@ impl ExecuteOnLeader<Service> for v1::RotateKeysRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::context(self.context.clone())?;
-        let feature = if self.receipt_key {
-            Feature::KeyReplacement
-        } else {
-            Feature::Sealing
-        };
-        feature_level::ensure_feature(&calls.writer, feature, call.deadline).await?;
         // A new cluster gets its first keys together with the default realm, so this call fails
         // until that realm exists.
         realms::by_number(&calls.shard, &calls.shard.group.view(), realms::DEFAULT)?;
@@ -186,7 +178,6 @@ impl ExecuteOnLeader<Service> for v1::GiveUpSecretsRequest {
         _: Option<Arc<Permit>>,
     ) -> Result<Self::Response, Failure> {
         messages::give_up_secrets(&self)?;
-        feature_level::ensure_feature(&calls.writer, Feature::KeyReplacement, call.deadline).await?;
         let generation = privacy::giving_up::replace_lost_keys(&calls.writer, &self.lost_root_key).await?;
         let consistency_token = calls
             .shard

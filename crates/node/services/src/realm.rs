@@ -36,26 +36,8 @@ impl RealmService for Service {
         mutate undelete_realm(UndeleteRealmRequest), realm_life::undelete_realm;
         mutate end_realm_sessions(EndRealmSessionsRequest), realm_life::end_realm_sessions;
         mutate set_mirror(SetMirrorRequest), mirror::set_mirror;
-    }
-
-    async fn update_realm(
-        &self,
-        mut request: Request<v1::UpdateRealmRequest>,
-    ) -> Result<Response<v1::UpdateRealmResponse>, Status> {
-        // The leader may run an earlier release, which must refuse unknown rules instead of
-        // ignoring them.
-        let message = request.get_mut();
-        messages::add_paths_unknown_to_old_releases(message.realm.as_ref(), message.update_mask.as_mut());
-        self.mutate(request, messages::update_realm).await
-    }
-
-    async fn create_realm(
-        &self,
-        mut request: Request<v1::CreateRealmRequest>,
-    ) -> Result<Response<v1::CreateRealmResponse>, Status> {
-        let message = request.get_mut();
-        messages::add_paths_unknown_to_old_releases(message.realm.as_ref(), message.update_mask.as_mut());
-        self.mutate(request, realm_life::create_realm).await
+        mutate update_realm(UpdateRealmRequest), messages::update_realm;
+        mutate create_realm(CreateRealmRequest), realm_life::create_realm;
     }
 }
 
@@ -176,8 +158,7 @@ fn evaluate_realm_update(
                 ));
             }
         }
-        // Keep the stored `secret` if the request omits it: clients before 0.4.0 do not know the
-        // field, and send all collections back without it.
+        // A request that omits `secret` must not expose a collection that was declared secret.
         collection.secret = collection.secret.or(before.and_then(|before| before.secret));
     }
     if resource_limits(&config) != resource_limits(&found.value.config) {
@@ -196,9 +177,7 @@ fn evaluate_realm_update(
     if update.validate_only {
         return Ok(WriteDecision::keep(realm));
     }
-    let feature = features::required_by_realm_config(&realm.config);
-    Ok(WriteDecision::write(schema::realm::change(&found, &realm), realm)
-        .requiring_feature(feature, call.deadline))
+    Ok(WriteDecision::write(schema::realm::change(&found, &realm), realm))
 }
 
 /// The rules that decide a realm's use of cluster resources. Only operators of the whole cluster

@@ -13,10 +13,9 @@ use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::{Shard, realms, rules};
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
-use holdfast_node_write::features;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
-use holdfast_types::{Deletion, Erasure, Feature, Realm, RealmId, Rejection, SearchIndexes};
+use holdfast_types::{Deletion, Erasure, Realm, RealmId, Rejection, SearchIndexes};
 use holdfast_wire::convert::realm_life::{self, RealmChange};
 use holdfast_wire::convert::realms::{self as messages, RuleUpdates};
 use holdfast_wire::status::{Problem, Reason};
@@ -100,10 +99,9 @@ async fn change_realm<T: Sync>(
         .change("the realms", ReadFreshness::Acknowledged(call.deadline), |view| {
             rules::require(&calls.shard, &call.caller, None, &[])?;
             let (realm, mutation) = decide(&calls.shard, view, &request)?;
-            let feature = features::required_by_realm_config(&realm.config).max(Feature::Realms);
             Ok(match request.validate_only || mutation.writes.is_empty() {
                 true => WriteDecision::keep(realm),
-                false => WriteDecision::write(mutation, realm).requiring_feature(feature, call.deadline),
+                false => WriteDecision::write(mutation, realm),
             })
         });
     let changed = changed.await?;
@@ -224,12 +222,10 @@ fn set_deletion(
     deletion: Option<Deletion>,
 ) -> Result<RealmUpdate, Failure> {
     let (after, mut mutation) = schema::realm::change_deletion_state(realm, deletion);
-    if shard.machine_state_in(view)?.has(Feature::RequestsInLedger) {
-        let entry = schema::ledger::append(
-            view,
-            [(Some(&after), &Erasure::of_deletion_change(None, deletion, false))],
-        );
-        mutation.extend(entry.map_err(|error| shard.stop_on_unreadable_row(&error))?);
-    }
+    let entry = schema::ledger::append(
+        view,
+        [(Some(&after), &Erasure::of_deletion_change(None, deletion, false))],
+    );
+    mutation.extend(entry.map_err(|error| shard.stop_on_unreadable_row(&error))?);
     Ok((after, mutation))
 }

@@ -12,11 +12,8 @@ use holdfast_node_members::overviews;
 use holdfast_node_shard::{Shard, realms};
 use holdfast_node_transport::Tls;
 use holdfast_node_write::change::{ChangeResult, ReadFreshness, WriteDecision};
-use holdfast_node_write::feature_level;
 use holdfast_storage::schema;
-use holdfast_types::{
-    ACCESS_RULES_MAX, AccessRules, Feature, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber,
-};
+use holdfast_types::{ACCESS_RULES_MAX, AccessRules, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber};
 use holdfast_wire::convert::access::{self as messages, RevokeCertificate};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
@@ -37,7 +34,6 @@ impl ExecuteOnLeader<Service> for v1::RevokeCertificateRequest {
             let problem = Problem::new(Reason::OperatorNeeded, why);
             return Err(problem.fact("caller", call.caller.as_str()).into());
         }
-        feature_level::ensure_feature(&calls.writer, Feature::RevokedCertificates, call.deadline).await?;
         if !revoke.undo {
             require_certificate_unused(&calls.shard, call, &revoke.serial).await?;
         }
@@ -64,7 +60,6 @@ impl ExecuteOnLeader<Service> for v1::StopCallerRequest {
         if !request.undo {
             check_token_caller_name(&calls.node, "caller", &request.caller, true)?;
         }
-        feature_level::ensure_feature(&calls.writer, Feature::StoppedCallers, call.deadline).await?;
         let rules =
             change_access_rules(calls, call, |rules, now| set_caller_stopped(rules, &request, now)).await?;
         Ok(v1::StopCallerResponse {

@@ -13,10 +13,9 @@ use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
 use holdfast_node_transport as transport;
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
-use holdfast_node_write::features;
 use holdfast_storage::schema;
 use holdfast_types::{
-    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, CALLER_PATTERN_PREFIX, Caller, Feature,
+    ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, CALLER_PATTERN_PREFIX, Caller,
     FieldViolation, Role, TOKEN_CALLER_PREFIX, is_verified_name,
 };
 use holdfast_wire::convert::{access as messages, audit, time};
@@ -124,18 +123,7 @@ impl ExecuteOnLeader<Service> for v1::UpdateAccessRequest {
                 return Ok(WriteDecision::keep(rules));
             }
             let mutation = schema::access::change(found.as_deref(), &rules);
-            // A rule with the role `none` needs a newer feature level, because release 0.3.0 would
-            // drop it when it next rewrites the access rules.
-            let gives_none = matches!(&update.change, AccessChange::Set(new, _) if new.values().any(|roles| roles.contains(&Role::None)));
-            let has_mover = rules.roles.values().chain(rules.realm_roles.values().flat_map(|realms| realms.values())).any(|roles| roles.contains(&Role::Mover));
-            let feature = features::newest([
-                (true, Feature::Roles),
-                (!rules.realm_roles.is_empty(), Feature::Realms),
-                (has_mover, Feature::Moves),
-                (gives_none, Feature::StoppedCallers),
-                (rules.patterns().next().is_some(), Feature::Tokens),
-            ]);
-            Ok(WriteDecision::write(mutation, rules).requiring_feature(feature, call.deadline))
+            Ok(WriteDecision::write(mutation, rules))
         });
         let rules = change.await?;
         if rules.is_written {

@@ -19,7 +19,7 @@ use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{Feature, Realm, SessionStampScope};
+use holdfast_types::{Realm, SessionStampScope};
 use holdfast_wire::convert::mutations::{TargetAccount, WriteRequest};
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::convert::{lifecycle, realm_life, transactions};
@@ -33,10 +33,6 @@ use super::Service;
 const SESSION_SCANS_MAX: u32 = 16;
 
 impl ExecuteOnLeader<Service> for v1::EndSessionRequest {
-    fn feature(&self) -> Option<Feature> {
-        Some(Feature::WholeSessions)
-    }
-
     async fn run(
         self,
         calls: &Calls,
@@ -111,14 +107,6 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
 }
 
 impl ExecuteOnLeader<Service> for v1::EndSessionsRequest {
-    fn feature(&self) -> Option<Feature> {
-        Some(
-            self.kept_session
-                .as_ref()
-                .map_or(Feature::Sessions, |_| Feature::WholeSessions),
-        )
-    }
-
     async fn run(
         self,
         calls: &Calls,
@@ -139,10 +127,6 @@ impl ExecuteOnLeader<Service> for v1::EndSessionsRequest {
 }
 
 impl ExecuteOnLeader<Service> for v1::EndRealmSessionsRequest {
-    fn feature(&self) -> Option<Feature> {
-        Some(Feature::Sessions)
-    }
-
     async fn run(
         self,
         calls: &Calls,
@@ -161,7 +145,7 @@ impl ExecuteOnLeader<Service> for v1::EndRealmSessionsRequest {
                 realm.value.number,
                 SessionStampScope::of_realm(&realm.value.config),
             );
-            Ok(WriteDecision::write(mutation, ended).requiring_feature(Feature::Sessions, call.deadline))
+            Ok(WriteDecision::write(mutation, ended))
         });
         let (changed, actor) = (changed.await?, &request.actor);
         tracing::info!(realm = %request.realm, actor = actor.actor, reason = actor.reason, "all sessions were ended");

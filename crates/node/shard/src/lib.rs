@@ -3,7 +3,8 @@
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
 //! `rules` find the two rows that every call needs: its realm and the access rules. `keys` unwraps
 //! the encryption keys, `time` provides the cluster's time, and `expiry` keeps expired items out of
-//! responses. `lookup_cache` caches session lookups.
+//! responses. `lookup_cache` caches session lookups. `floor` keeps a cluster of an old release from
+//! serving.
 //!
 //! Nothing here changes a row; that takes the `Writer` of `holdfast-node-write`.
 #![forbid(unsafe_code)]
@@ -12,6 +13,7 @@ pub mod bootstrap_id;
 pub mod collections;
 mod expiry;
 pub mod fence;
+mod floor;
 pub(crate) mod keys;
 pub mod legal_holds;
 pub mod lookup_cache;
@@ -27,6 +29,7 @@ mod time;
 use std::any::Any;
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use holdfast_accounts::Versioned;
 use holdfast_consensus::{Group, Leadership};
@@ -37,7 +40,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_storage::engine::{Engine, EngineError, Usage, View};
 use holdfast_storage::schema::{self, RowView};
-use holdfast_types::{ConsistencyToken, Family, Feature, Placement, Realm, RealmNumber, ShardId};
+use holdfast_types::{ConsistencyToken, Family, Placement, Realm, RealmNumber, ShardId};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use parking_lot::Mutex;
 
@@ -68,6 +71,8 @@ pub struct Shard {
     pub keys: UnwrappedKeys,
     /// Whether a restore has fenced (replaced) this cluster, as last read from the backup location.
     pub fence: Mutex<fence::FenceStatus>,
+    /// Set once the feature level is known to have reached the floor. The level never falls.
+    has_reached_floor: AtomicBool,
 }
 
 impl Shard {
@@ -82,6 +87,7 @@ impl Shard {
             realms: RealmCache::default(),
             access: AccessCache::default(),
             fence: Mutex::default(),
+            has_reached_floor: AtomicBool::new(false),
         }
     }
 
@@ -100,17 +106,6 @@ impl Shard {
             Some(stored) => State::decode(&stored).map_err(|error| self.stop_on_unreadable_row(&error)),
             None => Ok(State::new(SHARD)),
         }
-    }
-
-    /// Whether changes go through the sequencer. They do as soon as all members can read its log
-    /// entries: from the start, or once an upgrade from release 0.1.0 is final.
-    pub fn uses_sequencer(&self) -> bool {
-        self.has(Feature::Sequencer)
-    }
-
-    /// Whether the feature level that this node has applied includes this feature.
-    pub fn has(&self, feature: Feature) -> bool {
-        self.group.state().has(feature)
     }
 
     /// Whether the last membership that this node knows includes it. A new node knows no membership

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use holdfast_markers::{planted, reached, unlucky};
 use holdfast_storage::engine::ReadFootprint;
-use holdfast_types::{Feature, ItemPlace, Millis, RealmNumber, Stamp};
+use holdfast_types::{ItemPlace, Millis, RealmNumber, Stamp};
 use holdfast_wire::v1::LookupItemResponse;
 use prost::{Message, encoding};
 use prost_types::Timestamp;
@@ -50,9 +50,6 @@ struct CacheEntry {
     answer: Vec<u8>,
     /// Whether the item is a session.
     has_session: bool,
-    /// Whether the cached response omits the session's ID. Responses omit it until the cluster is
-    /// upgraded to a feature level that stores it.
-    lacks_id: bool,
     end: Option<Millis>,
     rows: ReadFootprint,
     realm: Stamp,
@@ -123,8 +120,7 @@ impl LookupCache {
         let entry = self.0.get(&CacheKey(fresh.realm().number, place))?;
         let is_valid = (fresh.view.is_unchanged(&entry.rows) || planted!("lookup-outlives-its-rows"))
             && (entry.realm == fresh.realm_row_stamp() || planted!("lookup-outlives-its-realm"))
-            && entry.end.is_none_or(|end| clock < end)
-            && !(entry.lacks_id && fresh.shard.has(Feature::WholeSessions));
+            && entry.end.is_none_or(|end| clock < end);
         // Simulated stores are too small for evictions, so the simulation injects them.
         if !is_valid || unlucky!("lookups.entry-was-pushed-out") {
             return None;
@@ -151,7 +147,6 @@ impl LookupCache {
         let entry = CacheEntry {
             answer: answer.encode_to_vec(),
             has_session: session.is_some(),
-            lacks_id: session.is_some_and(|session| session.id.is_empty()),
             end: end.filter(|_| !planted!("lookup-outlives-its-item")),
             rows,
             realm: fresh.realm_row_stamp(),

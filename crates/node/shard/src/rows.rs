@@ -16,7 +16,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::account::AccountDecodeLevel;
-use holdfast_types::{Account, Feature, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
+use holdfast_types::{Account, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
 use holdfast_wire::convert::items;
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
@@ -104,30 +104,17 @@ impl FreshRows<'_> {
         Ok(self.shard.machine_state_in(&*self.view)?.stamp.millis())
     }
 
-    /// The session stamp of an account. Empty while the cluster's feature level lacks sessions.
-    pub fn session_stamp(&self, account: &Account) -> Result<String, Failure> {
-        Ok(
-            match self.shard.machine_state_in(&*self.view)?.has(Feature::Sessions) {
-                true => SessionStamp::of(self.realm(), account).to_string(),
-                false => String::new(),
-            },
-        )
+    /// The session stamp of an account.
+    pub fn session_stamp(&self, account: &Account) -> String {
+        SessionStamp::of(self.realm(), account).to_string()
     }
 
     /// Converts an item that was read from these rows into its response message.
     pub fn item_message(&self, name: String, place: &ItemPlace, item: Item) -> v1::Item {
         let rules = || self.realm().config.collections.get(&place.collection);
-        let mut session = item
+        let session = item
             .session
             .and_then(|_| items::session_to_message(rules()?, &item));
-        // A session's ID and start time are not stored until the upgrade is finalized. They could
-        // still change, so the response omits them.
-        if let Some(session) = session
-            .as_mut()
-            .filter(|_| !self.shard.has(Feature::WholeSessions))
-        {
-            (session.id, session.start_time) = (String::new(), None);
-        }
         v1::Item {
             session,
             ..items::to_message(name, item)

@@ -13,9 +13,6 @@
 //! task. So an import uses several cores, and overlaps many disk reads. Otherwise the leader
 //! divides a job into small steps, with room for requests between them.
 //!
-//! Until an upgrade from release 0.1.0 is finalized, the node sends each item separately, and many
-//! are in progress at the same time. [`level1`] does that.
-//!
 //! The import's position is stored every second. Each answer carries the last stored position.
 //!
 //! The leader decides for each item whether its disk has space for it. The disk of the node that
@@ -23,7 +20,6 @@
 
 mod attempts;
 mod items;
-mod level1;
 mod progress;
 
 use std::collections::VecDeque;
@@ -44,9 +40,7 @@ use holdfast_node_base::metric_definitions::IMPORT_ITEMS_TOTAL;
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, access, audit, router, telemetry};
-use holdfast_node_write::feature_level;
-use holdfast_node_write::level1::import_order::ImportOrder;
-use holdfast_types::{Feature, FieldViolation, Millis, Rejection};
+use holdfast_types::{FieldViolation, Millis, Rejection};
 use holdfast_wire::convert::import;
 use holdfast_wire::internal::{ImportCheckpoint, ImportState, ImportSteps};
 use holdfast_wire::status::{Problem, Reason};
@@ -111,6 +105,9 @@ pub async fn start(
                 .await;
             return Err(refusal);
         }
+        if !calls.shard.has_reached_floor() {
+            calls.shard.require_floor(call.deadline).await?;
+        }
         let asked = request.into_inner();
         let permit = calls.shard.admit(WorkKind::Stream, 0)?;
         let outbox = Outbox::new(UNREAD_RESPONSES_MAX, IDLE_TIMEOUT);
@@ -145,12 +142,11 @@ pub async fn start(
 type PendingItems = BoxFuture<'static, ItemResults>;
 type Checkpoint = BoxFuture<'static, Result<ImportState, Failure>>;
 
-/// The items that can start next: their number and size, and whether they are sent as one job.
+/// The items that can start next: their number and size.
 #[derive(Debug, Clone, Copy, Default)]
 struct StartableItems {
     items: usize,
     bytes: usize,
-    is_together: bool,
 }
 
 /// One import stream.
@@ -169,9 +165,6 @@ struct Import<'o> {
     steps: FuturesOrdered<PendingItems>,
     /// The number of items in progress.
     in_progress: usize,
-    /// Orders conflicting items while they are sent separately, which is until the upgrade from
-    /// release 0.1.0 is finalized.
-    order: ImportOrder,
     /// Signals when the next job (a group of items) may take effect. `None` before the first job.
     next_turn: Option<JobTurn>,
     /// The index of the newest item that has arrived.
@@ -204,7 +197,6 @@ impl<'o> Import<'o> {
             waiting_bytes: 0,
             steps: FuturesOrdered::new(),
             in_progress: 0,
-            order: ImportOrder::default(),
             next_turn: None,
             newest: 0,
             position: 0,
@@ -235,8 +227,8 @@ impl<'o> Import<'o> {
             resume_after_index: self.position,
             restore: self.options.restore,
             credentials: true,
-            secrets: self.has_feature(Feature::Moves),
-            edits: self.has_feature(Feature::Undo),
+            secrets: true,
+            edits: true,
         };
         self.send_response(Answer::Header(header)).await?;
 
@@ -295,11 +287,6 @@ impl<'o> Import<'o> {
             };
             return Err(invalid(&format!("batch.items[{at}].index"), otherwise));
         }
-        // A leader of an earlier release would ignore these fields.
-        let edits = |item: &v1::ImportItem| !item.etag.is_empty() || !item.remove_attributes.is_empty();
-        if batch.items.iter().any(edits) && !self.has_feature(Feature::Undo) {
-            return Err(feature_level::upgrade_not_final_error());
-        }
         self.uncharged = batch.items.len();
         self.charge_rate_limits();
         self.waiting_bytes += batch.items.iter().map(Message::encoded_len).sum::<usize>();
@@ -318,51 +305,22 @@ impl<'o> Import<'o> {
         }
     }
 
-    fn has_feature(&self, feature: Feature) -> bool {
-        feature_level::is_available(&self.calls.shard, feature)
-    }
-
-    /// Whether items are sent to the leader in jobs, and not one by one.
-    fn sends_items_in_jobs(&self) -> bool {
-        self.calls.shard.uses_sequencer()
-    }
-
     /// Whether the import has room for the items of another request message.
     fn can_accept_more_items(&self) -> bool {
-        if self.sends_items_in_jobs() {
-            // Queue at most one job (one request to the leader) of items.
-            return self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < JOB_BYTES_MAX;
-        }
-        self.waiting.is_empty() && self.free_window_slots() > 0
+        // Queue at most one job (one request to the leader) of items.
+        self.waiting.len() < IMPORT_JOB_ITEMS_MAX && self.waiting_bytes < JOB_BYTES_MAX
     }
 
     /// How many more items may be in progress.
     fn free_window_slots(&self) -> usize {
         let window = self.calls.node.config.limits.import_window;
-        let most = if self.sends_items_in_jobs() {
-            window
-        } else {
-            level1::ITEMS_IN_PROGRESS_MAX
-        };
-        window.min(most).saturating_sub(self.in_progress)
+        window.saturating_sub(self.in_progress)
     }
 
     /// The items that can start next, as soon as there is memory for them.
     fn startable_items(&self) -> Option<StartableItems> {
         let is_reserved = |item: &&v1::ImportItem| item.index <= self.state.reserved_through_index;
         let first = self.waiting.front().filter(is_reserved)?;
-        if !self.sends_items_in_jobs() {
-            return (self.free_window_slots() > 0).then(|| StartableItems {
-                items: 1,
-                bytes: first.encoded_len(),
-                is_together: false,
-            });
-        }
-        // Until an upgrade is finalized, items are sent singly instead of in jobs. Those still in
-        // progress must finish first, because a job could overtake them.
-        if !self.steps.is_empty() && self.next_turn.is_none() {
-            return None;
-        }
         let birth = request_id_timestamp(&self.state, first.index);
         let items_max = IMPORT_JOB_ITEMS_MAX.min(self.free_window_slots());
         let mut next = StartableItems::default();
@@ -375,7 +333,6 @@ impl<'o> Import<'o> {
             next = StartableItems {
                 items: next.items + 1,
                 bytes,
-                is_together: true,
             };
         }
         (self.steps.is_empty() || next.items >= JOB_ITEMS_MIN).then_some(next)
@@ -406,21 +363,17 @@ impl<'o> Import<'o> {
             permit: Arc::new(permit),
             finished_through: self.state.resume_after_index,
         };
-        if next.is_together {
-            let steps = ImportSteps {
-                options: Some(self.options.clone()),
-                birth_ms,
-                items,
-            };
-            let (turn_sender, next_turn) = JobTurn::new();
-            let turn = self.next_turn.replace(next_turn);
-            // The task ends when its handle is dropped.
-            let (job, handle) = attempts.run_job(steps, turn, turn_sender).remote_handle();
-            self.calls.node.tasks.spawn(job.in_current_span());
-            self.steps.push_back(handle.boxed());
-        } else {
-            self.start_items_separately(attempts, birth_ms, items);
-        }
+        let steps = ImportSteps {
+            options: Some(self.options.clone()),
+            birth_ms,
+            items,
+        };
+        let (turn_sender, next_turn) = JobTurn::new();
+        let turn = self.next_turn.replace(next_turn);
+        // The task ends when its handle is dropped.
+        let (job, handle) = attempts.run_job(steps, turn, turn_sender).remote_handle();
+        self.calls.node.tasks.spawn(job.in_current_span());
+        self.steps.push_back(handle.boxed());
     }
 
     /// Reports the next results in order, and the results after them that are ready.

@@ -168,6 +168,8 @@ pub enum Readiness {
     Ready,
     /// The node is replaying the log entries that were acknowledged before it started.
     Starting,
+    /// The cluster's feature level is too low for this release.
+    NeedsFullStop,
     /// There has been no leader for longer than an election takes.
     NoLeader,
     /// A leader is known, but no quorum confirms it.
@@ -194,6 +196,7 @@ impl Readiness {
         match self {
             Readiness::Ready => "ready",
             Readiness::Starting => "starting",
+            Readiness::NeedsFullStop => "upgrade needs full stop",
             Readiness::NoLeader => "no leader",
             Readiness::NoQuorum => "no quorum",
             Readiness::NoKey => "no key",

@@ -13,11 +13,10 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::fence;
 use holdfast_node_shard::reads::read_barrier;
 use holdfast_storage::engine::View;
-use holdfast_types::Feature;
 use holdfast_wire::status::Reason;
 
+use super::Writer;
 use super::proposal::{ProposalOutcome, leader_term, proposal_outcome, propose};
-use super::{Writer, feature_level};
 
 /// How many times a change is attempted if concurrent writes conflict with it.
 const CHANGE_ATTEMPTS_MAX: u32 = 5;
@@ -38,7 +37,6 @@ pub enum ReadFreshness {
 /// caller.
 pub struct WriteDecision<T> {
     mutation: Option<Mutation>,
-    needed: Option<(Feature, Deadline)>,
     value: T,
 }
 
@@ -47,7 +45,6 @@ impl<T> WriteDecision<T> {
     pub fn keep(value: T) -> Self {
         WriteDecision {
             mutation: None,
-            needed: None,
             value,
         }
     }
@@ -55,16 +52,7 @@ impl<T> WriteDecision<T> {
     /// Writes `mutation`, and returns `value` once it is applied.
     pub fn write(mutation: Mutation, value: T) -> Self {
         let mutation = Some(mutation);
-        WriteDecision {
-            mutation,
-            ..WriteDecision::keep(value)
-        }
-    }
-
-    /// Makes the write depend on `feature`. The feature level is raised first if necessary.
-    pub fn requiring_feature(self, feature: Feature, deadline: Deadline) -> Self {
-        let needed = Some((feature, deadline));
-        WriteDecision { needed, ..self }
+        WriteDecision { mutation, value }
     }
 }
 
@@ -95,17 +83,10 @@ impl Writer {
             let term = leader_term(shard)?;
             let view = shard.group.view_at();
             let (view, mut index) = view.map_err(|error| shard.stop_on_unreadable_row(&error))?;
-            let WriteDecision {
-                mutation,
-                needed,
-                value,
-            } = decide(&view)?;
+            let WriteDecision { mutation, value } = decide(&view)?;
             drop(view);
             if let (ReadFreshness::Acknowledged(_), Some(_)) = (basis, &mutation) {
                 fence::refuse_if_fenced(shard.successor().as_deref())?;
-            }
-            if let Some((feature, deadline)) = needed {
-                feature_level::ensure_feature(self, feature, deadline).await?;
             }
             let is_written = mutation.is_some();
             if let Some(mutation) = mutation {

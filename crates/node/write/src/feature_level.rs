@@ -1,19 +1,17 @@
 //! The feature level: whether all members can read what this node is about to write.
 //!
 //! During a rolling upgrade, members of two releases share one log. An operation whose rows the
-//! older release cannot read needs a higher feature level. The leader raises the cluster's level
+//! previous release cannot read needs a higher feature level. The leader raises the cluster's level
 //! only if all members have reported that they support it, and only when the upgrade is *final*.
 //! That is the case when
 //!
 //! - an operator has said so (`FinalizeUpgrade`), or
 //! - all members have run the new release for `automation.finalize_upgrade_after_s` without a
-//!   restart, or
-//! - the cluster was created with this level. Then there is no earlier release to go back to. Such
-//!   a cluster has the level from the start, unless one of its initial members was unreachable at
-//!   the bootstrap.
+//!   restart.
 //!
-//! Until then, the upgrade can be undone. Afterwards a release that is too old for the level does
-//! not open the data. Only release 0.1.0 does not check that.
+//! Until then, the upgrade can be undone. Afterwards the previous release does not open the data.
+//! A new cluster has the newest level from the start. A cluster of a still older release is first
+//! raised to the floor, [`LEVEL_MIN`](holdfast_types::LEVEL_MIN), by other rules.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,9 +19,8 @@ use std::time::Duration;
 use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_shard::{Shard, reads, realms};
-use holdfast_storage::schema;
-use holdfast_types::{Feature, NodeId};
+use holdfast_node_shard::Shard;
+use holdfast_types::{Feature, NodeId, Stamp};
 use holdfast_wire::internal::ReportReply;
 use holdfast_wire::status::{Problem, Reason};
 use parking_lot::Mutex;
@@ -66,51 +63,34 @@ impl ReportedLevels {
         reports.insert(node, report);
     }
 
+    /// The members whose last reports are recent, and show a release that lacks this level.
+    pub fn members_lacking(&self, level: u32) -> Vec<NodeId> {
+        let reports = self.0.lock();
+        let lacks =
+            |report: &LevelReport| report.level < level && report.at.elapsed() <= LEVEL_REPORT_AGE_MAX;
+        reports
+            .iter()
+            .filter(|(_, report)| lacks(report))
+            .map(|(node, _)| *node)
+            .collect()
+    }
+
     fn last_report(&self, node: NodeId) -> Option<LevelReport> {
         let reports = self.0.lock();
         reports.get(&node).copied()
     }
 }
 
-/// Makes sure that the cluster has this feature. This node must lead.
-pub async fn ensure_feature(writer: &Writer, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
-    if writer.shard.has(feature) {
+/// Fails unless the cluster has this feature, which it does once the upgrade is final.
+pub fn require(shard: &Shard, feature: Feature) -> Result<(), Failure> {
+    if shard.group.state().has(feature) {
         return Ok(());
     }
-    let level = feature.level();
-    require_in_initial_level(&writer.shard, feature)?;
-    // These rare steps are boxed, so that they do not enlarge the future of every change.
-    Box::pin(wait_for_level_support(writer, level, Duration::MAX, deadline)).await?;
-    Box::pin(raise(&writer.shard, level, deadline)).await
-}
-
-/// Whether the feature is enabled, or will be enabled on first use. During an upgrade that is not
-/// finalized, no feature is enabled that the previous release lacks.
-pub fn is_available(shard: &Shard, feature: Feature) -> bool {
-    shard.has(feature) || initial_level(shard).is_ok_and(|created| feature.is_available_at(created))
-}
-
-/// Fails unless the feature [`is_available`]. It fails only after a read barrier, because this node
-/// may lag behind the leader.
-pub async fn require_available(shard: &Shard, feature: Feature, deadline: Deadline) -> Result<(), Failure> {
-    if !is_available(shard, feature) {
-        reads::read_barrier(shard, deadline).await?;
-    }
-    if shard.has(feature) {
-        return Ok(());
-    }
-    require_in_initial_level(shard, feature)
-}
-
-/// Fails unless the feature level that the cluster was created with allows this feature. An
-/// incomplete bootstrap gets its own error, because until then a new cluster looks like one created
-/// by the first release.
-fn require_in_initial_level(shard: &Shard, feature: Feature) -> Result<(), Failure> {
-    if !realms::is_bootstrapped(shard, &*shard.group.view())? {
-        return Err(realms::not_bootstrapped());
-    }
-    let is_final = feature.is_available_at(initial_level(shard)?);
-    is_final.then_some(()).ok_or_else(upgrade_not_final_error)
+    Err(Failure::new(
+        Reason::UpgradeUnfinished,
+        "the upgrade of this cluster can still be undone, and the previous release could not read this. Run `holdfast cluster \
+         upgrade --finalize` to finish the upgrade, then try again",
+    ))
 }
 
 /// Finalizes an upgrade: raises the cluster's level to the one of this release, and returns it.
@@ -120,22 +100,15 @@ pub async fn finalize(writer: &Writer, deadline: Deadline) -> Result<u32, Failur
     if level >= FEATURE_LEVEL {
         return Ok(level);
     }
-    wait_for_level_support(writer, FEATURE_LEVEL, LEVEL_REPORT_AGE_MAX, deadline).await?;
+    wait_for_level_support(writer, deadline).await?;
     raise(&writer.shard, FEATURE_LEVEL, deadline).await?;
     Ok(FEATURE_LEVEL)
 }
 
-/// Raises the cluster's level to that of this release once an upgrade has run long enough, or once
-/// an initial member that missed the bootstrap has reported. The leader calls this periodically.
+/// Raises the cluster's level to that of this release once an upgrade has run long enough. The
+/// leader calls this periodically.
 pub async fn finalize_if_due(writer: &Writer) -> Result<(), Failure> {
-    let is_due = match pending(writer) {
-        Some(pending) => pending.left == Some(Duration::ZERO),
-        None => {
-            let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
-            !is_final && members_below_level(writer, FEATURE_LEVEL, LEVEL_REPORT_AGE_MAX).is_empty()
-        }
-    };
-    if is_due {
+    if pending(writer).is_some_and(|pending| pending.left == Some(Duration::ZERO)) {
         raise(&writer.shard, FEATURE_LEVEL, Deadline::after(LEVEL_RAISE_TIMEOUT)).await?;
     }
     Ok(())
@@ -154,13 +127,11 @@ pub struct PendingUpgrade {
 /// The upgrade that can still be rolled back, if any. Only the leader knows this, from the members'
 /// reports of their releases.
 pub fn pending(writer: &Writer) -> Option<PendingUpgrade> {
-    let is_final = writer.shard.group.state().feature_level >= FEATURE_LEVEL;
-    if is_final || initial_level(&writer.shard).ok()? >= FEATURE_LEVEL {
+    if writer.shard.group.state().feature_level >= FEATURE_LEVEL {
         return None;
     }
     let wait = Duration::from_secs(writer.node.config.automation.finalize_upgrade_after_s);
-    let is_possible =
-        !wait.is_zero() && members_below_level(writer, FEATURE_LEVEL, LEVEL_REPORT_AGE_MAX).is_empty();
+    let is_possible = !wait.is_zero() && members_below_level(writer).is_empty();
     Some(PendingUpgrade {
         level: FEATURE_LEVEL,
         left: is_possible.then(|| wait.saturating_sub(shortest_uptime(writer))),
@@ -176,23 +147,12 @@ fn shortest_uptime(writer: &Writer) -> Duration {
         .fold(writer.node.started.elapsed(), Duration::min)
 }
 
-/// The feature level that the cluster was created with.
-fn initial_level(shard: &Shard) -> Result<u32, Failure> {
-    schema::bootstrap::read(&*shard.group.view()).map_err(|error| shard.stop_on_unreadable_row(&error))
-}
-
-/// Waits until all members have reported that they support this level. Reports that are older than
-/// `age_max` do not count.
-async fn wait_for_level_support(
-    writer: &Writer,
-    level: u32,
-    age_max: Duration,
-    deadline: Deadline,
-) -> Result<(), Failure> {
+/// Waits until all members have reported that they support the level of this release.
+async fn wait_for_level_support(writer: &Writer, deadline: Deadline) -> Result<(), Failure> {
     let began = Instant::now();
     let give_up = deadline.at_most(LEVEL_REPORT_TIMEOUT);
     loop {
-        let lacking = members_below_level(writer, level, age_max);
+        let lacking = members_below_level(writer);
         if lacking.is_empty() {
             return Ok(());
         }
@@ -208,21 +168,20 @@ async fn wait_for_level_support(
     }
 }
 
-/// The other members that do not support this level, with their last reports. `None`: they have not
-/// reported to this node within `age_max`.
-fn members_below_level(
-    writer: &Writer,
-    level: u32,
-    age_max: Duration,
-) -> BTreeMap<NodeId, Option<LevelReport>> {
+/// The other members that do not support the level of this release, with their last reports.
+/// `None`: they have not reported to this node within [`LEVEL_REPORT_AGE_MAX`].
+fn members_below_level(writer: &Writer) -> BTreeMap<NodeId, Option<LevelReport>> {
     let others = writer.shard.group.members().into_keys();
     others
         .filter(|node| *node != writer.node.id())
         .map(|node| {
             let report = writer.reported_levels.last_report(node);
-            (node, report.filter(|report| report.at.elapsed() <= age_max))
+            (
+                node,
+                report.filter(|report| report.at.elapsed() <= LEVEL_REPORT_AGE_MAX),
+            )
         })
-        .filter(|(_, report)| report.is_none_or(|report| report.level < level))
+        .filter(|(_, report)| report.is_none_or(|report| report.level < FEATURE_LEVEL))
         .collect()
 }
 
@@ -247,20 +206,20 @@ fn upgrade_unfinished_error(lacking: &BTreeMap<NodeId, Option<LevelReport>>) -> 
     problem.fact("node_ids", all.join(",")).into()
 }
 
-/// The failure of a request that would make it impossible to undo an upgrade.
-pub fn upgrade_not_final_error() -> Failure {
-    Failure::new(
-        Reason::UpgradeUnfinished,
-        "the upgrade of this cluster can still be undone, and the earlier release could not read this. Run `holdfast cluster \
-         upgrade --finalize` to finish the upgrade, then try again",
-    )
-}
-
 /// Raises the level without asking whether all members support it.
+///
+/// The entry does not advance a log clock that has started. So it needs no trusted clock, and is
+/// safe right after an outage, which a full stop is.
 pub async fn raise(shard: &Shard, level: u32, deadline: Deadline) -> Result<(), Failure> {
-    let term = proposal::leader_term(shard)?;
+    let (term, log) = (proposal::ready_term(shard)?, shard.group.state().stamp);
     let body = Body::RaiseFeatureLevel { level };
-    match proposal_outcome(proposal::propose_entry(shard, body, term, deadline).await)? {
+    let proposed = if log == Stamp(0) {
+        proposal::require_trusted_clock(shard)?;
+        proposal::propose_entry(shard, body, term, deadline).await
+    } else {
+        proposal::propose_at(shard, body, log, term, deadline).await
+    };
+    match proposal_outcome(proposed)? {
         ProposalOutcome::Applied { .. } => {
             tracing::info!(
                 feature_level = level,

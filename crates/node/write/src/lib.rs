@@ -1,8 +1,7 @@
 //! The write path: how the leader executes a request and acknowledges it.
 //!
 //! After their `preparation`, which reads their rows and evaluates them, requests wait in the
-//! `queue` for the `sequencer`. It turns many of them into one log entry. Until an upgrade from
-//! 0.1.0 is finalized, they take the path in `level1`. On both paths:
+//! `queue` for the `sequencer`. It turns many of them into one log entry.
 //!
 //! - Evaluation begins only while this node leads and has passed a read barrier of its own term
 //!   ([`Leadership::ready`](holdfast_consensus::Leadership)). The proposal is pinned to that term.
@@ -14,8 +13,7 @@
 //!   continues.
 //!
 //! Rows that belong to no account, such as a realm's rules, are changed with [`Writer::change`].
-//! `feature_level` makes sure that all members can read what is written. `features` says which
-//! level each operation needs.
+//! `feature_level` makes sure that all members can read what is written.
 #![forbid(unsafe_code)]
 
 pub mod change;
@@ -23,9 +21,7 @@ pub mod declarations;
 mod evaluation;
 mod evaluator;
 pub mod feature_level;
-pub mod features;
 mod jobs;
-pub mod level1;
 mod preparation;
 pub mod proposal;
 mod queue;
@@ -53,7 +49,6 @@ use self::feature_level::ReportedLevels;
 
 pub use self::jobs::{Answer, Done};
 use self::jobs::{Job, ProposalState};
-use self::level1::latches::Latches;
 use self::preparation::QueuedRowBudget;
 use self::queue::{Queue, QueueItem};
 
@@ -67,7 +62,6 @@ pub struct Writer {
     pub reported_levels: ReportedLevels,
     queue: Queue,
     row_memory: QueuedRowBudget,
-    latches: Latches,
     scans: declarations::InventoryScans,
     items_written: AtomicU64,
 }
@@ -81,7 +75,6 @@ impl Writer {
             reported_levels: ReportedLevels::default(),
             queue: Queue::new(),
             row_memory: QueuedRowBudget::new(),
-            latches: Latches::new(),
             scans: declarations::InventoryScans::default(),
             items_written: AtomicU64::new(0),
         }
@@ -101,7 +94,7 @@ impl Writer {
 
     /// The number of writes that wait to be evaluated or proposed.
     pub fn waiting(&self) -> usize {
-        self.latches.waiting_count() + self.queue.waiting_count()
+        self.queue.waiting_count()
     }
 }
 
@@ -121,9 +114,9 @@ pub async fn run(
 /// immediately, but are queued only once `turn` completes. Calls can overtake each other while they
 /// wait for the disk. To keep an order, `turn` must wait for the answers of the previous call.
 ///
-/// Above feature level 1, they take effect in their order and in one log entry. If the records are
-/// so large that the entry has no room for all of them, the last requests have no effect and fail
-/// with [`Reason::OutcomeUnknown`].
+/// They take effect in their order and in one log entry. If the records are so large that the entry
+/// has no room for all of them, the last requests have no effect and fail with
+/// [`Reason::OutcomeUnknown`].
 pub async fn run_all(
     writer: &Arc<Writer>,
     requests: Vec<Request>,
@@ -131,10 +124,6 @@ pub async fn run_all(
     permit: Option<Arc<Permit>>,
     turn: impl Future<Output = ()>,
 ) -> Result<Vec<Answer>, Failure> {
-    if !writer.shard.uses_sequencer() {
-        turn.await;
-        return Ok(Box::pin(level1::run_all(writer, requests, deadline, permit)).await);
-    }
     if planted!("requests-of-one-account-out-of-order") {
         turn.await;
         let alone = |request| submit_job(writer, vec![request], deadline, permit.clone(), ready(()));

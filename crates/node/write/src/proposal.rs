@@ -22,8 +22,8 @@ use crate::{Writer, preparation};
 /// long.
 pub(crate) const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The term in which this node may evaluate and propose. Fails if it does not lead, or its clock is
-/// not trusted.
+/// The term in which this node may evaluate and propose. Fails if it does not lead, its clock is
+/// not trusted, or the cluster is below the floor.
 pub fn leader_term(shard: &Shard) -> Result<u64, Failure> {
     let term = leader_term_even_after_outage(shard)?;
     if shard.time().is_after_outage() {
@@ -36,10 +36,23 @@ pub fn leader_term(shard: &Shard) -> Result<u64, Failure> {
 /// Like [`leader_term`], but also succeeds right after an outage, while the cluster's time is
 /// unknown. Used to propose the entries that correct the log clock.
 pub fn leader_term_even_after_outage(shard: &Shard) -> Result<u64, Failure> {
+    let term = ready_term(shard)?;
+    shard.require_floor_now()?;
+    require_trusted_clock(shard)?;
+    Ok(term)
+}
+
+/// The term in which this node leads, once it has applied the entries of all earlier leaders.
+pub fn ready_term(shard: &Shard) -> Result<u64, Failure> {
     let leadership = shard.leadership();
-    if !leadership.is_me || !leadership.ready {
-        return Err(shard.not_leader());
+    match leadership.is_me && leadership.ready {
+        true => Ok(leadership.term),
+        false => Err(shard.not_leader()),
     }
+}
+
+/// Fails if this node may not timestamp log entries.
+pub fn require_trusted_clock(shard: &Shard) -> Result<(), Failure> {
     if let Some(fault) = shard.clock_fault() {
         reached!("clock.refused-to-stamp");
         return Err(Failure::new(
@@ -47,7 +60,7 @@ pub fn leader_term_even_after_outage(shard: &Shard) -> Result<u64, Failure> {
             format!("the leader takes no writes, because {fault}"),
         ));
     }
-    Ok(leadership.term)
+    Ok(())
 }
 
 /// Proposes a mutation in this term, and waits for its outcome.
@@ -57,20 +70,16 @@ pub(super) async fn propose(
     term: u64,
 ) -> Result<Committed, ProposeError> {
     stages::enter(Stage::Commit);
-    if writer.shard.uses_sequencer() {
-        let (answer, outcome) = oneshot::channel();
-        let rows = RawMutation {
-            mutation,
-            guards: Reading::new(RowExpectation::Absent),
-            term,
-            answer,
-        };
-        preparation::prefetch_and_enqueue(writer, Box::new(rows)).await;
-        let why = "this node is stopping".into();
-        return outcome.await.unwrap_or(Err(ProposeError::Unknown { why }));
-    }
-    let deadline = Deadline::after(PROPOSAL_TIMEOUT);
-    propose_entry(&writer.shard, Body::Mutate(mutation), term, deadline).await
+    let (answer, outcome) = oneshot::channel();
+    let rows = RawMutation {
+        mutation,
+        guards: Reading::new(RowExpectation::Absent),
+        term,
+        answer,
+    };
+    preparation::prefetch_and_enqueue(writer, Box::new(rows)).await;
+    let why = "this node is stopping".into();
+    outcome.await.unwrap_or(Err(ProposeError::Unknown { why }))
 }
 
 /// Proposes a separate log entry in this term, bypassing the sequencer, and waits for its outcome.

@@ -26,9 +26,6 @@
 //! Some commands are separate log entries. They change the state digest, so the sequencer's entries
 //! in flight fail and are evaluated again. The sequencer pauses for the periodic ones
 //! ([`Writer::with_sequencer_paused`]). The others are rare under load.
-//!
-//! Until an upgrade from release 0.1.0 is finalized, the queue stays empty, and requests take the
-//! other path in [`level1`](super::level1).
 
 mod chain;
 mod commit_delay;

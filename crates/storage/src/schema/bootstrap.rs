@@ -1,17 +1,13 @@
 //! The feature level that the cluster was created with. Key: shard 0 (4 bytes), `f`, in the meta
 //! family.
 //!
-//! An upgrade can be undone until the cluster uses a feature level that the earlier release does
-//! not support. So a higher level is used only once the upgrade is final. That does not apply to
-//! the levels up to the one in this row: the cluster was created with them, so it has never run a
-//! release without them. The row is written together with the default realm, and never changes.
+//! The row is written together with the default realm, and never changes. Its stamp tells when the
+//! cluster was created. A cluster of release 0.1.0 has none.
 
 use bytes::Bytes;
 use holdfast_accounts::normalize::NORMALIZER_VERSION;
 use holdfast_machine::{ExpectedRowState, Mutation, Write};
-use holdfast_types::{
-    ClaimKey, Family, Feature, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Stamp, Usage,
-};
+use holdfast_types::{ClaimKey, Family, Realm, RealmConfig, RealmId, RealmNumber, RowKind, Stamp, Usage};
 
 use super::{Damaged, SHARD, decode_message, encode_message, realm, row, usage};
 use crate::engine::{EngineError, View};
@@ -80,7 +76,7 @@ pub fn write(feature_level: u32) -> Write {
 /// has no such row.
 pub fn read(view: &dyn View) -> Result<u32, EngineError> {
     let founding = row::get(view, KIND, &KEY, decode)?;
-    Ok(founding.map_or(Feature::Accounts.level(), |founding| founding.value))
+    Ok(founding.map_or(1, |founding| founding.value))
 }
 
 /// When the cluster was created, or its bulk load finished.

@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use holdfast_accounts::{Outcome, Plan, RequestKey, RequestRecord, Row, RowKey, Versioned};
 use holdfast_machine::{State, layout};
-use holdfast_types::{AccountId, Bucket, Family, Feature, Millis, Realm};
+use holdfast_types::{AccountId, Bucket, Family, Millis, Realm};
 use parking_lot::Mutex;
 
 use super::account::AccountHeader;
@@ -19,9 +19,6 @@ use crate::proto;
 /// The per-request state for reading and writing creation records: idempotency records that are
 /// embedded in the row of the account that they created.
 pub(super) struct CreationRecordContext {
-    /// Whether new accounts may embed their idempotency record. True once all cluster members
-    /// support that.
-    may_write: bool,
     /// Request ids created before this time are refused permanently.
     floor: Millis,
     /// The idempotency records of request IDs created before this time are ignored. Like separately
@@ -37,7 +34,6 @@ impl CreationRecordContext {
     pub(super) fn new(state: &State, realm: &Realm, unconfirmed_ms: u64) -> Self {
         let window_ms = realm.config.request_window_ms;
         CreationRecordContext {
-            may_write: state.has(Feature::Sequencer),
             floor: state.request_floor,
             oldest: state
                 .stamp
@@ -102,7 +98,7 @@ impl CreationRecordContext {
         let Outcome::Done { action, .. } = &record.outcome else {
             return None;
         };
-        (self.may_write && creates(&key.home)).then(|| proto::Creation {
+        creates(&key.home).then(|| proto::Creation {
             request_key: view.key(name).1,
             digest: Bytes::copy_from_slice(&record.digest),
             action: request::action_to_proto(*action).into(),

@@ -47,7 +47,7 @@ pub mod ledger;
 mod lifecycle;
 pub mod member;
 pub mod merge;
-pub mod passkey_sweep;
+pub mod migrations;
 mod plan;
 pub mod purged_realm;
 pub mod realm;

@@ -161,7 +161,7 @@ mod tests {
     use crate::overlay::StagedWrites;
     use crate::schema::arbitrary;
 
-    /// The rows of realm 1, whose own row exists, in a cluster with the lowest feature level.
+    /// The rows of realm 1, whose own row exists.
     fn view(engine: &MemoryStore) -> RowView {
         view_in(engine, &State::new(ShardId(0)))
     }
@@ -318,7 +318,6 @@ mod tests {
     #[test]
     fn a_retry_finds_the_account_that_it_created() {
         let (engine, mut state) = bootstrapped_store();
-        state.feature_level = holdfast_types::Feature::Sequencer.level();
         let account = arbitrary::minimal_account("ann");
         let request = RequestKey {
             home: account.id.clone(),

@@ -5,7 +5,7 @@
 //! records, the deadlines of accounts, and the change log. None of them can be read without the
 //! realm.
 //!
-//! From feature level 4 on, the ids of its accounts and its consumers remain ([`purged_realm`]).
+//! The ids of its accounts and its consumers remain ([`purged_realm`]).
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_machine::{Mutation, Write};
 use holdfast_markers::sizes::PURGE_ROWS_MAX;
-use holdfast_types::{Deletion, Erasure, Family, Feature, Realm, RealmNumber, Role, RowKind};
+use holdfast_types::{Deletion, Erasure, Family, Realm, RealmNumber, Role, RowKind};
 
 use super::change::ChangeLog;
 use super::cursor::Cursor;
@@ -74,17 +74,12 @@ pub fn begin(view: &dyn View, realm: &Versioned<Realm>, deletion: Deletion) -> R
             had && !has
         });
     }
-    if ChangeLog::open(view, SHARD, 0)?
-        .state
-        .has(Feature::RequestsInLedger)
-    {
-        let record = proto::PurgedRealm {
-            realm: realm.value.number.0,
-            entry: ledger::last(view)? + 1,
-            pipelines: pipelines.into_iter().collect(),
-        };
-        begin.writes.push(purged_realm::write(name, &record));
-    }
+    let record = proto::PurgedRealm {
+        realm: realm.value.number.0,
+        entry: ledger::last(view)? + 1,
+        pipelines: pipelines.into_iter().collect(),
+    };
+    begin.writes.push(purged_realm::write(name, &record));
     begin.extend(ledger::append(
         view,
         [(Some(&realm.value), &Erasure::RealmPurged)],

@@ -54,7 +54,7 @@ impl RowView {
             inhabited: Arc::default(),
             keys: None,
             creations: None,
-            feature_level: 1,
+            feature_level: holdfast_types::LEVEL_MIN,
             keyring: None,
             detail: AccountDecodeLevel::Whole,
         }

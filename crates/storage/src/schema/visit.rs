@@ -4,8 +4,7 @@
 //! - re-seals secrets that are not sealed with the newest data key,
 //! - deletes the keyed hashes that are no longer needed: claims whose quarantine is over, and the
 //!   digests of creations in tombstones,
-//! - and adds the purges and merges from before feature level 3 to the ledger, once. The same goes
-//!   for the pending deletions and legal holds from before level 4.
+//! - and once adds older erasures to the ledger (see [`migrations`](super::migrations)).
 //!
 //! A visit runs every week, and whenever there is a new data key. An older key is dropped only
 //! after a complete visit has found no row sealed with it.
@@ -20,7 +19,7 @@ use holdfast_keys::Keyring;
 use holdfast_machine::{ExpectedRowState, Mutation, envelope};
 use holdfast_markers::planted;
 use holdfast_markers::sizes::{VISIT_ROWS_MAX, VISIT_WRITES_MAX};
-use holdfast_types::{CaseId, Erasure, Family, Feature, Millis, Realm, RealmNumber, RowKind, Slot};
+use holdfast_types::{Erasure, Family, Millis, Realm, RealmNumber, RowKind, Slot};
 
 use super::cursor::Cursor;
 use super::keys::{self, RECEIPT_KEY_ID};
@@ -77,7 +76,6 @@ pub fn step(
     view: &dyn View,
     ring: &Keyring,
     log_clock: Millis,
-    feature_level: u32,
     after: Option<Bytes>,
 ) -> Result<Option<(Mutation, Option<Bytes>)>, EngineError> {
     let (mut visit, mut keys) = (read(view)?, keys::read(view)?);
@@ -93,7 +91,7 @@ pub fn step(
         .is_some_and(|stamp| corrections.time_of(stamp).plus(SCAN_INTERVAL_MS) <= log_clock);
     let is_unproven = is_resealing && visit.value.resealed_some;
     let is_same_key = visit.value.key_id == key_id || planted!("data-key-dropped-early");
-    let adds_requests = Feature::RequestsInLedger.is_available_at(feature_level) && !visit.value.has_requests;
+    let adds_requests = !visit.value.has_requests;
     if !is_same_key || (family.is_none() && (has_rested || is_unproven || adds_requests)) {
         visit.value = Visit {
             key_id,
@@ -138,14 +136,14 @@ pub fn step(
     Ok(Some((mutation, last)))
 }
 
-struct VisitStep<'s> {
-    view: &'s dyn View,
+pub(super) struct VisitStep<'s> {
+    pub(super) view: &'s dyn View,
     ring: &'s Keyring,
     log_clock: Millis,
-    realms: BTreeMap<RealmNumber, Realm>,
-    visit: &'s mut Visit,
-    mutation: Mutation,
-    erasures: Vec<(RealmNumber, Erasure)>,
+    pub(super) realms: BTreeMap<RealmNumber, Realm>,
+    pub(super) visit: &'s mut Visit,
+    pub(super) mutation: Mutation,
+    pub(super) erasures: Vec<(RealmNumber, Erasure)>,
 }
 
 impl VisitStep<'_> {
@@ -176,10 +174,8 @@ impl VisitStep<'_> {
                 return Ok(Some(found.0));
             }
         }
-        self.visit.ledger_complete |= family == Family::Account;
-        if family == Family::Account && std::mem::take(&mut self.visit.adds_requests) {
-            self.add_deleted_realms()?;
-            self.visit.has_requests = true;
+        if family == Family::Account {
+            self.finish_backfill()?;
         }
         (self.visit.family, self.visit.slot) = (self.visit.family + 1, 0);
         Ok(None)
@@ -243,27 +239,7 @@ impl VisitStep<'_> {
             .millis()
             .plus(2 * rules.config.request_window_ms + CLOCK_SKEW_MS_MAX)
             <= self.log_clock;
-        if !self.visit.ledger_complete && ledger::account_purge_entry(self.view, realm, &account)?.is_none() {
-            let erasure = match header
-                .merge
-                .clone()
-                .map(super::merge::merge_from_proto)
-                .transpose()?
-            {
-                Some(merge) => Erasure::Merged {
-                    account,
-                    survivor: merge.survivor,
-                },
-                None => Erasure::Purged {
-                    account,
-                    merged: Vec::new(),
-                },
-            };
-            self.mutation
-                .guards
-                .push(row::guard(KIND, key.clone(), ExpectedRowState::Stamp(stamp)));
-            self.erasures.push((realm, erasure));
-        }
+        self.backfill_purge_or_merge(key, (realm, account), &header, stamp)?;
         if header.creation.is_some() && is_unneeded {
             let record = encode_message(&proto::Account {
                 creation: None,
@@ -272,51 +248,6 @@ impl VisitStep<'_> {
             self.mutation
                 .extend(row::replace(KIND, key.clone(), stamp, record));
             self.request_compaction();
-        }
-        Ok(())
-    }
-
-    /// Adds an account's pending deletion and legal holds to the erasure ledger, unless an earlier
-    /// scan has already backfilled them.
-    fn backfill_deletion_and_holds(
-        &mut self,
-        key: &Bytes,
-        header: Versioned<proto::Account>,
-    ) -> Result<(), EngineError> {
-        let (deletion, holds) = (header.value.deletion, header.value.legal_holds);
-        if !self.visit.adds_requests || (deletion.is_none() && holds.is_empty()) {
-            return Ok(());
-        }
-        let account::AccountKey { realm, id, .. } = account::decode_key(key)?;
-        let Some(rules) = self.realms.get(&realm) else {
-            return Ok(());
-        };
-        let deleted = deletion.map(|one| {
-            Erasure::of_deletion_change(Some(id.clone()), Some(account::deletion_from_proto(one)), false)
-        });
-        let held = holds.iter().map(|hold| Erasure::Held {
-            account: id.clone(),
-            case: CaseId::of(rules, &hold.case_reference),
-            time: Millis(hold.create_time_ms),
-        });
-        self.erasures.extend(held.chain(deleted).map(|one| (realm, one)));
-        let guard = row::guard(
-            RowKind::Account,
-            key.clone(),
-            ExpectedRowState::Stamp(header.stamp),
-        );
-        self.mutation.guards.push(guard);
-        Ok(())
-    }
-
-    fn add_deleted_realms(&mut self) -> Result<(), EngineError> {
-        for found in realm::all(self.view) {
-            let found = found?;
-            if found.value.deletion.is_some_and(|deletion| !deletion.purged) {
-                let deleted = Erasure::of_deletion_change(None, found.value.deletion, false);
-                self.erasures.push((found.value.number, deleted));
-                self.mutation.guards.push(realm::guard(&found));
-            }
         }
         Ok(())
     }

@@ -6,10 +6,9 @@ use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
-use holdfast_node_write::feature_level;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{AuditKind, AuditPosition, Feature, Millis};
+use holdfast_types::{AuditKind, AuditPosition, Millis};
 use holdfast_wire::internal::{AuditPart, AuditReply, AuditStep};
 use holdfast_wire::status::Reason;
 
@@ -21,17 +20,9 @@ impl ExecuteOnLeader<Calls> for AuditStep {
     async fn run(
         self,
         calls: &Calls,
-        call: &Call,
+        _call: &Call,
         _permit: Option<Arc<Permit>>,
     ) -> Result<AuditReply, Failure> {
-        let feature = self
-            .parts
-            .iter()
-            .filter_map(kind_of)
-            .map(super::feature_for_audit_kind)
-            .max();
-        feature_level::ensure_feature(&calls.writer, feature.unwrap_or(Feature::AuditLog), call.deadline)
-            .await?;
         let stored = calls
             .writer
             .change("the audit log", ReadFreshness::Applied, |view| {

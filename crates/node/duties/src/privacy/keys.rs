@@ -156,7 +156,7 @@ pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Fail
     let has_realm = shard
         .read_applied(|view| realm::read(view, realms::DEFAULT))?
         .is_some();
-    if stored.stamp.is_none() && has_realm && privacy.has_erasure_feature() && shard.keys.root().is_ok() {
+    if stored.stamp.is_none() && has_realm && shard.keys.root().is_ok() {
         propose_first_keys(shard, &mut stored.value).await?;
         return privacy.writer.mutate(stored.mutation(), term).await.map(drop);
     }

@@ -13,7 +13,6 @@ use holdfast_node_write::proposal;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Order, Stages};
 use holdfast_storage::schema::realm;
-use holdfast_types::Feature;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -53,7 +52,7 @@ pub async fn copy_periodically(privacy: Arc<Privacy>) {
                 .read_applied(|view| realm::read(view, realms::DEFAULT)),
             Ok(Some(_))
         );
-        if proposal::leader_term(&privacy.shard).is_err() || !privacy.has_erasure_feature() || !has_realm {
+        if proposal::leader_term(&privacy.shard).is_err() || !has_realm {
             (copied, examined, copier) = (None, None, LedgerCopier::new(interval));
             continue;
         }
@@ -142,11 +141,10 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
     if copied.is_ok() {
         crash_point!("erasure.ledger-stored").await;
     }
-    let has_level = shard.has(Feature::RequestsInLedger);
     let noted = update_erasure_stages(&privacy.writer, |stages| {
         if let Ok(last) = copied {
             stages.recorded = stages.recorded.max(last);
-            stages.is_kept |= has_level;
+            stages.is_kept = true;
         } else if let Some(lost) = copier.first_missing_entry() {
             // The backup location has lost ledger entries. Erasure receipts must not report them as
             // recorded until they are copied again.
@@ -168,9 +166,6 @@ async fn copy_ledger(privacy: &Privacy, place: &Place, copier: &mut LedgerCopier
 pub(crate) async fn copy_final_ledger(shard: &Shard, place: &Place) -> Result<(), BackupError> {
     let config = &shard.node.config;
     shard.check_backup_location(place).await?;
-    if !shard.has(Feature::Erasures) {
-        return Ok(());
-    }
     let key = config.ledger_key_file().map(read_key).transpose()?;
     let (log_clock, view) = (shard.group.state().stamp.millis(), shard.group.view());
     let ledger = Ledger::new(place, &shard.node.cluster_id().to_string());

@@ -30,7 +30,7 @@ use holdfast_node_write::Writer;
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::{self, ledger::Stages};
-use holdfast_types::{Feature, Millis};
+use holdfast_types::Millis;
 use holdfast_wire::convert::time;
 use holdfast_wire::v1;
 use parking_lot::Mutex;
@@ -73,10 +73,6 @@ impl Privacy {
             pass: Mutex::default(),
             obstacles: Mutex::default(),
         }
-    }
-
-    fn has_erasure_feature(&self) -> bool {
-        self.shard.has(Feature::Erasures)
     }
 
     fn stages(&self) -> Result<Stages, Failure> {
@@ -207,10 +203,9 @@ impl Privacy {
                 .read_applied(schema::keys::has_secrets)
                 .unwrap_or_default()
         {
-            let advice = match (self.has_erasure_feature(), self.shard.keys.root().is_ok()) {
-                (_, false) => "make one with `holdfast key create`, and name it in [root_key] on every node",
-                (false, true) => "they are sealed once the upgrade is final",
-                (true, true) => "they are sealed once every member has the root key",
+            let advice = match self.shard.keys.root().is_ok() {
+                false => "make one with `holdfast key create`, and name it in [root_key] on every node",
+                true => "they are sealed once every member has the root key",
             };
             raise(
                 v1::AlarmKind::SecretsNotSealed,

@@ -16,7 +16,7 @@ use holdfast_node_base::metric_definitions::RETENTION_CHANGES_TOTAL;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::retaining::{self, Retaining};
 use holdfast_storage::schema::{self, Record, RowView};
-use holdfast_types::{AccountId, Feature, Millis, Realm, RealmNumber, Retention};
+use holdfast_types::{AccountId, Millis, Realm, RealmNumber, Retention};
 
 use crate::runner::{ScanStep, StepInput, Task};
 use crate::{all_realms, fraction_of_accounts_before, item_cleanup};
@@ -117,10 +117,8 @@ fn next_step(
         }
     };
     let (rules, day) = (&realm.value.config.retention, safe_time.0 / DAY_MS);
-    // Release 0.3.0 does not know the `is_behind` flag, so it is stored only once all members do.
-    let has_backlog = input.state.has(Feature::IdleTime);
     if (progress.day, progress.revision) == (day, realm.value.revision) {
-        let is_stopped = is_at_daily_limit(rules, &progress) && (progress.is_behind || !has_backlog);
+        let is_stopped = is_at_daily_limit(rules, &progress) && progress.is_behind;
         if is_stopped || progress.last_account.is_empty() {
             return Ok(None);
         }
@@ -133,7 +131,6 @@ fn next_step(
         safe_time,
         &mut progress,
     )?;
-    progress.is_behind &= has_backlog;
     let last = AccountId::new(&progress.last_account).ok();
     let ratio = last
         .as_ref()

@@ -6,29 +6,21 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::realms;
 use holdfast_storage::schema::{self, realm};
 
-use super::Privacy;
 use crate::runner::{ScanStep, Task};
 
 /// Runs the scan until there is nothing left to do.
-pub async fn scan_rows(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
-    if !privacy.has_erasure_feature()
-        || task
-            .shard
-            .read_applied(|view| realm::read(view, realms::DEFAULT))?
-            .is_none()
+pub async fn scan_rows(task: &Task) -> Result<(), Failure> {
+    if task
+        .shard
+        .read_applied(|view| realm::read(view, realms::DEFAULT))?
+        .is_none()
     {
         return Ok(());
     }
     let visited = task.scan(None, |input, after| {
-        let (view, state) = (&*input.view, &input.state);
+        let view = &*input.view;
         let ratio = schema::visit::read(view)?.value.fraction_of_all_rows();
-        let step = schema::visit::step(
-            view,
-            &input.shard.keys.ring,
-            input.safe_time,
-            state.feature_level,
-            after.take(),
-        )?;
+        let step = schema::visit::step(view, &input.shard.keys.ring, input.safe_time, after.take())?;
         Ok(step.map(|(mutation, last)| {
             reached!("visit.step-taken");
             *after = last;

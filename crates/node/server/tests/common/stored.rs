@@ -2,7 +2,7 @@
 
 use holdfast_machine::{FEATURE_LEVEL, State, Write, envelope, layout};
 use holdfast_storage::engine::{Batch, Engine};
-use holdfast_storage::schema::{bootstrap, passkey_sweep};
+use holdfast_storage::schema::{bootstrap, migrations};
 use holdfast_storage_testing::faulty::FaultyDisk;
 use holdfast_types::{Family, ShardId, Stamp};
 
@@ -17,7 +17,7 @@ pub(crate) async fn stopped_at_level(level: u32) -> Cluster {
         groups.all(|group| {
             let created_with = bootstrap::read(&*group.view()).unwrap();
             (group.state().feature_level, created_with) == (FEATURE_LEVEL, FEATURE_LEVEL)
-                && passkey_sweep::is_complete(&*group.view()).unwrap()
+                && migrations::passkeys::is_complete(&*group.view()).unwrap()
         })
     })
     .await;

@@ -5,7 +5,7 @@ use holdfast_keys::Keyring;
 use holdfast_machine::Body;
 use holdfast_restore::losses;
 use holdfast_storage::schema::{ledger, visit};
-use holdfast_types::{Feature, Millis};
+use holdfast_types::Millis;
 use serde_json::json;
 
 use super::site::{LedgerCluster, RestoreChoices};
@@ -281,14 +281,14 @@ async fn requests_from_before_the_upgrade_enter_the_ledger_once() {
         .apply(Body::Mutate(progress.mutation()), Millis(0))
         .await
         .unwrap();
-    let needed = Feature::RequestsInLedger.level();
-    for (level, last) in [(needed - 1, 3), (needed, 6), (needed, 6)] {
-        while let Some((step, _)) =
-            visit::step(&*state.view(), &Keyring::default(), Millis(0), level, None).unwrap()
+    assert_eq!(ledger::last(&*state.view()).unwrap(), 3);
+    // The second visit adds nothing.
+    for _ in 0..2 {
+        while let Some((step, _)) = visit::step(&*state.view(), &Keyring::default(), Millis(0), None).unwrap()
         {
             state.apply(Body::Mutate(step), Millis(0)).await.unwrap();
         }
-        assert_eq!(ledger::last(&*state.view()).unwrap(), last);
+        assert_eq!(ledger::last(&*state.view()).unwrap(), 6);
     }
     let erasure = |number| ledger::entry(&*state.view(), number).unwrap().unwrap().erasure;
     assert!((1..=3).all(|original| (4..=6).any(|added| erasure(added) == erasure(original))));

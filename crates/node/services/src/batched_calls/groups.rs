@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_shard::reads;
-use holdfast_types::{Feature, RealmId};
+use holdfast_types::RealmId;
 use holdfast_wire::v1;
 use tonic::{Response, Status};
 
@@ -25,7 +25,6 @@ const TIMEOUT_TOLERANCE_DIVISOR: u32 = 100;
 struct GroupKey {
     realm: Option<RealmId>,
     consistency: Option<v1::Consistency>,
-    feature: Option<Feature>,
     /// The position of a call whose trace is exported. Such a call gets its own group, so that its
     /// spans are timed separately.
     exported: Option<usize>,
@@ -56,7 +55,6 @@ pub(super) fn start_point_read_groups<'b, M: PointRead + prost::Name>(
         let common = GroupKey {
             realm: message.realm(),
             consistency: message.consistency_mut().and_then(|given| given.clone()),
-            feature: message.feature(),
             exported: call.trace.span.map(|_| call.index),
         };
         let at = groups.iter().position(|one| one.accepts(&common, call.timeout));

@@ -12,11 +12,10 @@ use holdfast_node_calls::access::disclosure::DisclosesAccounts;
 use holdfast_node_calls::call::Call;
 use holdfast_node_shard::lookup_cache::UncachedResponseFields;
 use holdfast_node_shard::rows::{FreshRows, fresh_rows};
-use holdfast_node_write::feature_level::require_available;
 use holdfast_storage::engine::{EngineError, ReadFootprint, View};
 use holdfast_storage::reading::{Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
-use holdfast_types::{Feature, Millis, RealmId, Rejection};
+use holdfast_types::{Millis, RealmId, Rejection};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::Freshness;
 use holdfast_wire::convert::time::timestamp;
@@ -31,12 +30,6 @@ pub(crate) trait PointRead: Rpc + DisclosesAccounts {
 
     /// Validates the request, and converts it to a query.
     fn query(&self) -> Result<Self::Query, Rejection>;
-
-    /// The feature that the cluster must have, because an older release would ignore one of the
-    /// request's fields.
-    fn feature(&self) -> Option<Feature> {
-        None
-    }
 }
 
 /// A well-formed point read. None of its steps waits.
@@ -133,15 +126,7 @@ pub(super) enum InMemoryReadOutcome<Q: Query> {
 
 impl<'a> ReadContext<'a> {
     /// Waits until this node's state is fresh enough for `query`.
-    pub(super) async fn of(
-        calls: &'a Calls,
-        call: &'a Call,
-        query: &impl Query,
-        feature: Option<Feature>,
-    ) -> Result<Self, Failure> {
-        if let Some(feature) = feature {
-            Box::pin(require_available(&calls.shard, feature, call.deadline)).await?;
-        }
+    pub(super) async fn of(calls: &'a Calls, call: &'a Call, query: &impl Query) -> Result<Self, Failure> {
         let (realm, freshness) = query.scope();
         let fresh = fresh_rows(&calls.shard, &realm, &freshness, call.deadline).await?;
         Ok(ReadContext {
@@ -219,9 +204,9 @@ impl<M: PointRead> Read for M {
     }
 
     async fn answer_encoded(self, calls: &Calls, call: &Call) -> Result<Encoded<Self::Response>, Failure> {
-        let (feature, query) = (self.feature(), self.query()?);
+        let query = self.query()?;
         loop {
-            let on = ReadContext::of(calls, call, &query, feature).await?;
+            let on = ReadContext::of(calls, call, &query).await?;
             let found = match on.begin(&query)? {
                 InMemoryReadOutcome::Found(found) => found,
                 InMemoryReadOutcome::Missing(reading) => {

@@ -22,7 +22,6 @@ use holdfast_wire::v1;
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::level1;
 use crate::Streams;
 
 /// After this long, the leader returns a job's partial results, so that a throttled import does not
@@ -40,11 +39,6 @@ impl ExecuteOnLeader<Streams> for ImportSteps {
     ) -> Result<v1::ImportResultBatch, Failure> {
         let options = Arc::new(import::options(self.options.unwrap_or_default())?);
         let (budget, birth) = (&calls.node.budget, Millis(self.birth_ms));
-        if !calls.shard.uses_sequencer() {
-            return results_before_failure(
-                level1::execute_serially(&options, birth, self.items, calls, call, permit).await,
-            );
-        }
         let (mut items, mut results, began) = (self.items.into_iter(), Vec::new(), Instant::now());
         // Stop at the first item without a final result, because later items must not take effect
         // before it.
@@ -136,7 +130,7 @@ async fn execute_in_one_entry(
 }
 
 /// The final result of an item. An error means that the item must be retried.
-pub(super) fn final_item_result(
+fn final_item_result(
     index: u64,
     answer: Answer,
     options: &ImportOptions,

@@ -24,9 +24,8 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_write::change::{ReadFreshness, WriteDecision};
-use holdfast_node_write::{feature_level, proposal};
 use holdfast_storage::schema::import::{self as row, ImportProgress, ImportSegment};
-use holdfast_types::{Feature, Millis, RequestId};
+use holdfast_types::{Millis, RequestId};
 use holdfast_wire::convert::import;
 use holdfast_wire::internal::{self, ImportCheckpoint, ImportState};
 use holdfast_wire::v1;
@@ -51,15 +50,6 @@ impl ExecuteOnLeader<Streams> for ImportCheckpoint {
             ..v1::ImportOptions::default()
         })?;
         let mode = import::mode(self.mode());
-        let feature = match mode {
-            Some(ImportMode::Patch) => Some(Feature::PatchingImports),
-            Some(ImportMode::Mirror | ImportMode::Compare) => Some(Feature::Moves),
-            _ => None,
-        };
-        if let Some(feature) = feature {
-            proposal::leader_term(&calls.shard)?;
-            feature_level::ensure_feature(&calls.writer, feature, call.deadline).await?;
-        }
         let change = calls
             .writer
             .change("the position of this import", ReadFreshness::Applied, |view| {

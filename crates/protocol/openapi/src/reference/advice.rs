@@ -92,6 +92,7 @@ pub(super) const ALARM_ADVICE: &[(&str, &str)] = &[
     ("DISK_FULL", "[Free some space](../operating.md#the-disk-runs-full), or enlarge the disk."),
     ("NO_LEADER", "[Start the missing nodes](../operating.md#the-quorum-is-lost). The alarm names the addresses that do not answer."),
     ("CLUSTER_REPLACED", "Move the clients to the restored cluster, and stop this one. If the restore was a mistake, [lift the fence](restores.md#the-fence)."),
+    ("UPGRADE_NEEDS_FULL_STOP", "[Stop all nodes, and start them with the new release](../upgrading.md#upgrade-from-an-older-release). Or put the old release back on this node."),
     ("CLOCK_LEAPT", "Check the time on the nodes. Correct their clocks, or run `holdfast cluster confirm-time` if they are right. See [The clocks were wrong](../operating.md#the-clocks-were-wrong)."),
     ("CLOCK_SKEW", "Check the machine's time synchronisation. The node does not lead until its clock is right."),
     ("MEMBER_LAGS", "Check the member's process, disk and [link](../regions.md#slow-links). If it will not come back, [replace it](../operating.md#replace-a-lost-machine)."),

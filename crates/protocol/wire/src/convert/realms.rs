@@ -28,36 +28,14 @@ const UPDATE_MASK_PATHS: &str = "config.quarantine, config.deletion_grace, confi
      config.caller_shares, config.purposes, config.retention, config.username_issuer";
 
 const COLLECTIONS_PATH: &str = "config.collections";
-/// A predicate for whether a collection sets a rule.
-type UsesRuleFn = fn(&v1::Collection) -> bool;
-/// Update mask paths for collection rules that earlier releases lack, each with a test for whether
-/// a collection uses the rule. [`COLLECTIONS_PATH`] already covers them. These paths are added to a
-/// mask only so that an earlier release rejects the request instead of ignoring the rule.
-const PATHS_UNKNOWN_TO_OLD_RELEASES: [(&str, UsesRuleFn); 4] = [
-    ("config.collections.evict_oldest", v1::Collection::evict_oldest),
-    ("config.collections.sessions", v1::Collection::sessions),
-    ("config.collections.unique_keys", v1::Collection::unique_keys),
-    ("config.collections.owner", |one| {
-        one.owner() == v1::CollectionOwner::Realm
-    }),
+/// Update mask paths that the nodes and commands of the previous release add beside
+/// [`COLLECTIONS_PATH`], which covers them. Delete them when the floor rises above level 7.
+const PATHS_OF_PREVIOUS_RELEASE: [&str; 4] = [
+    "config.collections.evict_oldest",
+    "config.collections.sessions",
+    "config.collections.unique_keys",
+    "config.collections.owner",
 ];
-
-/// If the request uses a collection rule that earlier releases lack, adds a mask path that makes
-/// them reject it. Otherwise they would ignore the rule, and declare the collection without it.
-pub fn add_paths_unknown_to_old_releases(
-    realm: Option<&v1::Realm>,
-    mask: Option<&mut prost_types::FieldMask>,
-) {
-    let Some((config, mask)) = realm.and_then(|realm| realm.config.as_ref()).zip(mask) else {
-        return;
-    };
-    for (insisted, has) in PATHS_UNKNOWN_TO_OLD_RELEASES {
-        let names = |wanted| mask.paths.iter().any(|path| path == wanted);
-        if names(COLLECTIONS_PATH) && !names(insisted) && config.collections.values().any(has) {
-            mask.paths.push(insisted.to_owned());
-        }
-    }
-}
 
 /// The violation for a field of a collection's rules.
 pub fn collection_violation(collection: &str, field: &str, why: &str) -> FieldViolation {
@@ -198,12 +176,9 @@ impl RuleUpdates {
             read_rule(check, &format!("update_mask.paths[{at}]"), path, config)
         };
         let has_collections = paths.iter().any(|(_, path)| path == COLLECTIONS_PATH);
-        let rules = paths.iter().filter(|(_, path)| {
-            !has_collections
-                || PATHS_UNKNOWN_TO_OLD_RELEASES
-                    .iter()
-                    .all(|(insisted, _)| path != insisted)
-        });
+        let rules = paths
+            .iter()
+            .filter(|(_, path)| !has_collections || !PATHS_OF_PREVIOUS_RELEASE.contains(&path.as_str()));
         RuleUpdates(rules.filter_map(read).collect())
     }
 

@@ -69,8 +69,6 @@ pub fn update_item(message: v1::UpdateItemRequest) -> Result<WriteRequest, Rejec
         Value::Json(text) => ItemValue::Json(text),
     });
     let expiry = read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time);
-    // `remove_expiry` cannot be combined with a new value or expiry, because an earlier release
-    // would ignore it and apply the rest.
     if message.remove_expiry && (value.is_some() || expiry != Expiry::Default) {
         check.wrong(
             "remove_expiry",

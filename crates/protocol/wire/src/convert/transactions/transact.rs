@@ -113,8 +113,7 @@ fn read_single_account_transaction(
 }
 
 /// Parses a transaction on several accounts, with one part per account. Such a request has no
-/// `name` field. So an earlier release, which does not support parts, rejects the request instead
-/// of applying it partially.
+/// `name` field.
 fn read_multi_account_transaction(
     check: &mut Check,
     realm: Option<&RealmId>,

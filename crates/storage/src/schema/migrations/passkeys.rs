@@ -15,10 +15,10 @@ use holdfast_keys::Keyring;
 use holdfast_machine::{ExpectedRowState, Mutation};
 use holdfast_types::{Credential, Family, RowKind};
 
-use super::cursor::Cursor;
-use super::{Damaged, SHARD, account, claim, credential, decode_message, encode_message, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
+use crate::schema::cursor::Cursor;
+use crate::schema::{Damaged, SHARD, account, claim, credential, decode_message, encode_message, realm, row};
 
 const KIND: RowKind = RowKind::PasskeySweep;
 const FAMILY: Family = KIND.family();
