@@ -4,7 +4,6 @@ mod losses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_markers::planted;
 use holdfast_types::{
     Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, IdentifierKind, Item,
     LoginActivity, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
@@ -417,9 +416,6 @@ impl<'a, V: View> PlanDraft<'a, V> {
             None => (ExpectedRowState::Absent, None),
             Some(Versioned { value, stamp }) => (ExpectedRowState::Stamp(stamp), Some(value)),
         };
-        if matches!(expect, ExpectedRowState::Absent) && planted!("absence-guard-dropped") {
-            return value;
-        }
         if self.guards.iter().all(|(guarded, _)| *guarded != key) {
             self.guards.push((key, expect));
         }

@@ -20,6 +20,7 @@ mod credentials;
 mod detours;
 mod failures;
 mod fitness;
+mod floor;
 mod founding;
 mod health;
 mod http;

@@ -42,7 +42,8 @@ pub struct Configuration {
     /// is `0`. `None` means that this release created the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upgrade_final_after_s: Option<u64>,
-    /// Whether the simulated upgrade starts from the previous release instead of release 0.1.0.
+    /// Whether the simulated upgrade starts from the previous release. Otherwise the cluster starts
+    /// below the floor, as the first release created it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrades_from_last: bool,
     /// Whether the nodes have a root key, and so encrypt secrets.
@@ -72,15 +73,9 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// Whether the cluster starts with only the features of release 0.1.0 (feature level 1).
-    pub fn starts_at_feature_level_1(&self) -> bool {
+    /// Whether the cluster starts at feature level 1, which its first leader must raise.
+    pub fn starts_below_floor(&self) -> bool {
         self.upgrade_final_after_s.is_some() && !self.upgrades_from_last
-    }
-
-    /// Whether the cluster has the features of this release, or gets them by finalizing its upgrade
-    /// automatically.
-    pub fn eventually_enables_all_features(&self) -> bool {
-        self.upgrade_final_after_s != Some(0)
     }
 
     /// Whether the network may deliver a request twice.

@@ -38,23 +38,15 @@ pub fn draw_run_without_cluster_loss(seed: u64) -> Configuration {
     let founding = faults::draw_bootstrap_crash(&mut choices);
     let upgrade_final_after_s = draw_upgrade_delay(&mut choices);
     let upgrades_from_last = upgrade_final_after_s.is_some() && choices.below(3) > 0;
-    let has_features = upgrade_final_after_s.is_none() || upgrades_from_last;
-    if !has_features {
-        // The cluster would refuse roles and search indexes until the upgrade is final.
-        workload.roles = false;
-        realm.search = false;
-    }
     faults::draw_multi_step_fault(&mut choices, &mut faults, nodes, safety_ms);
-    // Logins, sessions and items need the current features, which an upgraded cluster refuses until
-    // the upgrade is finalized.
-    workload.logins = has_features && choices.below(3) > 0;
+    workload.logins = choices.below(3) > 0;
     workload.sessions = workload.logins;
     if workload.logins {
         realm.login_failures_max = workload::LOGIN_FAILURES_MAX;
     }
-    workload.items = has_features && choices.below(2) == 0;
+    workload.items = choices.below(2) == 0;
     let root_key = choices.below(4) > 0;
-    workload.privacy = root_key && has_features && choices.below(3) > 0;
+    workload.privacy = root_key && choices.below(3) > 0;
     let mut run = Configuration {
         seed,
         scenario: "swarm".to_owned(),
@@ -75,6 +67,9 @@ pub fn draw_run_without_cluster_loss(seed: u64) -> Configuration {
         planted: None,
     };
     faults::draw_regions(&mut choices, &mut run);
+    if run.starts_below_floor() && run.founding.is_none() {
+        run.founding = faults::draw_crash_during_raise(&mut choices);
+    }
     run
 }
 

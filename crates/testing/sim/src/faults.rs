@@ -34,7 +34,10 @@ use crate::judges::Violation;
 use crate::{trace, workload};
 
 pub(crate) use crash_points::{ArmedFaults, install_crash_hook};
-pub use draw::{draw, draw_bootstrap_crash, draw_multi_step_fault, draw_regions, fault_report_labels};
+pub use draw::{
+    draw, draw_bootstrap_crash, draw_crash_during_raise, draw_multi_step_fault, draw_regions,
+    fault_report_labels,
+};
 pub(crate) use network::{Links, NetworkSlowdowns};
 pub(crate) use operators::add_voter;
 

@@ -16,11 +16,12 @@ use std::time::Duration;
 
 use holdfast_consensus::{GroupStatus, Role};
 use holdfast_storage::engine::View;
-use holdfast_types::Family;
+use holdfast_types::{Family, LEVEL_MIN};
 use parking_lot::{Mutex, MutexGuard};
 
 use self::stored::{
-    EntryId, decode_vote, durably_applied_index, durably_purged_index, has_durable_entry, read_log_entries,
+    EntryId, decode_vote, durably_applied_index, durably_purged_index, has_accounts_below_floor,
+    has_durable_entry, read_log_entries,
 };
 use crate::cluster::Cluster;
 use crate::config::Node;
@@ -217,6 +218,7 @@ impl MonitorState {
         *most = applied.max(*most);
         let written = cluster.disk(id).written();
         self.check_leader(id, &status, &*written);
+        self.check_floor(id, state.feature_level, &*written);
         self.check_vote(id, disks, &*durable);
         if !cluster.divergence_judge().is_damaged(id) {
             self.check_digest(id, applied, state.digest);
@@ -236,6 +238,17 @@ impl MonitorState {
             &*written,
         );
         self.check_durable_on_quorum(cluster, id, &status, applied);
+    }
+
+    /// Checks that no account is stored below the floor. The level on the disk may already be
+    /// higher than the one that the node has published.
+    fn check_floor(&mut self, id: Node, published_level: u32, disk: &dyn View) {
+        if published_level < LEVEL_MIN && has_accounts_below_floor(disk) {
+            self.report_violation(
+                "floor",
+                format!("node {id} has stored an account below the floor"),
+            );
+        }
     }
 
     /// Checks that no read replica is a voter.

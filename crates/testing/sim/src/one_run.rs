@@ -59,8 +59,8 @@ const MEMORY_MAX_MIB: u64 = 400;
 const TASK_LEAK_THRESHOLD: usize = 40;
 
 /// The name of the fault injection point (`unlucky!`) that makes a new cluster bootstrap as if
-/// release 0.1.0 had created it.
-const FIRST_RELEASE_BOOTSTRAP_MARK: &str = "bootstrap.at-level-1";
+/// the first release had created it.
+const FIRST_RELEASE_BOOTSTRAP_MARK: &str = "bootstrap.below-the-floor";
 /// The name of the fault injection point (`unlucky!`) that makes a new cluster bootstrap as if the
 /// previous release had created it.
 const PREVIOUS_RELEASE_BOOTSTRAP_MARK: &str = "bootstrap.at-last-release";
@@ -125,13 +125,13 @@ fn on_a_fresh_thread<T: Send>(act: impl FnOnce() -> T + Send) -> T {
 /// [`FIRST_RELEASE_BOOTSTRAP_MARK`] and [`PREVIOUS_RELEASE_BOOTSTRAP_MARK`] are not random: the
 /// run's configuration sets them.
 fn install_fault_injection_hook(configuration: &Configuration) {
-    let is_level_1 = configuration.starts_at_feature_level_1();
+    let is_below_floor = configuration.starts_below_floor();
     let is_upgraded = configuration.upgrade_final_after_s.is_some();
     let is_life = configuration.life.is_some();
     let has_bad_luck = !configuration.seed.is_multiple_of(2);
     let mut choices = SplitMix64::new(configuration.seed ^ 0x6c75_636b);
     holdfast_markers::simulated::set_fault_injection_hook(Box::new(move |name| match name {
-        FIRST_RELEASE_BOOTSTRAP_MARK => is_level_1,
+        FIRST_RELEASE_BOOTSTRAP_MARK => is_below_floor,
         PREVIOUS_RELEASE_BOOTSTRAP_MARK => is_upgraded,
         // Never interrupt backups in a run that restores clusters. Such a run waits for each
         // cluster's first backup, and a retry would come only a minute later.

@@ -202,14 +202,12 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
         within: 10,
     },
     PlantedBug {
-        name: "absence-guard-dropped",
-        what: "a plan guards only rows that exist, not those that are absent",
-        caught_by: "uniqueness, exactly once, linearizability per identifier",
-        needs: "a cluster whose upgrade from release 0.1.0 is unfinished, and concurrent creates with the same \
-                identifier or the same request, while the unlikely branch `write.latches-skipped` is taken; otherwise \
-                latches hide the bug",
-        scenario: None,
-        within: 200,
+        name: "served-below-the-floor",
+        what: "a node takes any feature level for the floor, and so serves without raising it",
+        caught_by: "floor",
+        needs: "a cluster that the first release created; no fault",
+        scenario: Some("power-cut-before-the-raise"),
+        within: 10,
     },
     PlantedBug {
         name: "change-event-dropped-at-leader-change",

@@ -2,6 +2,7 @@
 //! named point in the code.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -102,6 +103,15 @@ pub(super) const BOOTSTRAP_CRASH_POINTS: &[&str] = &[
     "start.founded",
     "start.identity-not-synced",
     "start.identity-written",
+];
+
+/// The crash points that the members pass while a cluster is raised to the floor, each with the
+/// range of earlier passes. The raise is the fourth entry of the log.
+pub(super) const RAISE_CRASH_POINTS: &[(&str, Range<u64>)] = &[
+    ("floor.before-raise", 0..1),
+    ("floor.raised", 0..1),
+    ("log.written-not-synced", 6..16),
+    ("apply.written-not-answered", 4..14),
 ];
 
 /// Crash points in the middle of a stream (a snapshot being sent or received, an import, an

@@ -306,7 +306,10 @@ pub fn fault_report_labels() -> BTreeSet<String> {
         .chain(regions::MULTI_STEP_FAULTS)
         .map(|kind| (kind.make)(&mut choices, 5));
     let founding = super::crash_points::BOOTSTRAP_CRASH_POINTS.iter();
-    let founding = founding.map(|point| format!("founding-crash {point}"));
+    let raising = super::crash_points::RAISE_CRASH_POINTS.iter();
+    let founding = founding
+        .chain(raising.map(|(point, _)| point))
+        .map(|point| format!("founding-crash {point}"));
     let named = points.chain(disk_points).chain(resets).chain(flips);
     let unnamed = kinds.filter(|fault| fault.report_label() == fault.kind());
     let drawn = named.chain(unnamed).map(|fault| fault.report_label());
@@ -322,6 +325,16 @@ pub fn draw_bootstrap_crash(choices: &mut SplitMix64) -> Option<BootstrapCrash> 
     (choices.below(8) == 0).then(|| BootstrapCrash {
         point: point.to_owned(),
         passes,
+    })
+}
+
+/// Draws whether the power of a member is cut while the cluster is raised to the floor, and where.
+pub fn draw_crash_during_raise(choices: &mut SplitMix64) -> Option<BootstrapCrash> {
+    let points = super::crash_points::RAISE_CRASH_POINTS;
+    let (point, passes) = points.get(choices.below(points.len() as u64 + 1) as usize)?;
+    Some(BootstrapCrash {
+        point: (*point).to_owned(),
+        passes: passes.start + choices.below(passes.end - passes.start),
     })
 }
 

@@ -4,9 +4,10 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use holdfast_consensus::LogPosition;
+use holdfast_machine::{State, layout};
 use holdfast_storage::engine::{Direction, View};
 use holdfast_storage_testing::faulty::FaultyDisk;
-use holdfast_types::Family;
+use holdfast_types::{Family, LEVEL_MIN, ShardId};
 
 use crate::cluster::{Cluster, machine_id_of_member};
 use crate::config::Node;
@@ -31,6 +32,22 @@ pub(super) fn has_durable_entry(cluster: &Cluster, node: Node, entry: LogPositio
     };
     cluster.all_node_ids().contains(&machine_id_of_member(node))
         && cluster.all_disks_ever_used(node).into_iter().any(holds)
+}
+
+/// Whether the disk has an account, although its state has a feature level below the floor.
+pub(super) fn has_accounts_below_floor(disk: &dyn View) -> bool {
+    let stored = disk.get(Family::Meta, &layout::state_key(ShardId(0)));
+    let state = stored
+        .ok()
+        .flatten()
+        .and_then(|stored| State::decode(&stored).ok());
+    let mut accounts = disk.scan(
+        Family::Account,
+        Bound::Unbounded,
+        Bound::Unbounded,
+        Direction::Forward,
+    );
+    state.is_some_and(|state| state.feature_level < LEVEL_MIN) && accounts.next().is_some()
 }
 
 /// Reads the shard's log entries in this index range from a disk. A key consists of the shard and

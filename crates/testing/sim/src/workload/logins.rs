@@ -75,7 +75,9 @@ pub(super) fn run(
                 has_sessions = declared.is_ok();
             }
             if has_sessions && !has_devices {
-                has_devices = Box::pin(declare_device_collection(&cluster, &configuration, &recorder)).await;
+                let (client, rules) = (cluster.operators_client(), devices::collection_rules());
+                let declared = sessions::add_collection(&client, devices::DEVICE_COLLECTION, rules);
+                has_devices = Box::pin(declared).await.is_ok();
             }
             let pair = Arc::new(AccountPair {
                 number,
@@ -104,24 +106,6 @@ pub(super) fn run(
         }
         Vec::new()
     }
-}
-
-/// Declares the collection of sessions that expire. The cluster refuses this until its version
-/// upgrade is finalized.
-async fn declare_device_collection(
-    cluster: &Cluster,
-    configuration: &Configuration,
-    recorder: &Recorder,
-) -> bool {
-    let client = cluster.operators_client();
-    let is_declared =
-        sessions::add_collection(&client, devices::DEVICE_COLLECTION, devices::collection_rules())
-            .await
-            .is_ok();
-    if is_declared && !configuration.eventually_enables_all_features() {
-        recorder.record_violation("eviction was declared before the upgrade was final".into());
-    }
-    is_declared
 }
 
 /// The current TOTP time step.

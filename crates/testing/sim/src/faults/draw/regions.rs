@@ -35,12 +35,11 @@ pub(super) const MULTI_STEP_FAULTS: &[FaultKind] = &[
 ];
 
 /// Turns one in four of the runs without a multi-step fault into a multi-region run. In a third of
-/// the multi-region runs, a multi-step fault replaces the random faults. A cluster admits no read
-/// replica while it has only the features of release 0.1.0.
+/// the multi-region runs, a multi-step fault replaces the random faults.
 pub fn draw_regions(choices: &mut SplitMix64, run: &mut Configuration) {
     let is_story =
         |one: &ScheduledFault| matches!(one.fault, Fault::WrongState { .. } | Fault::SnapshotPause);
-    if choices.below(4) > 0 || run.faults.iter().any(is_story) || run.starts_at_feature_level_1() {
+    if choices.below(4) > 0 || run.faults.iter().any(is_story) {
         return;
     }
     let far = 1 + choices.below(2);
