@@ -21,8 +21,6 @@ const MOVING: &str = "docs/moving.md";
 const BAD_JOBS: &str = "docs/bad-jobs.md";
 /// This page needs Keycloak. `TakeoverIT` in `integrations/keycloak` runs it.
 const TAKEOVER: &str = "docs/takeover.md";
-/// This page gets a realm of its own, because its `sessions` is a plain collection.
-const RELEASED_SPRING: &str = "docs/reference/spring-released.md";
 
 /// What happens to a command that does not simply succeed.
 enum Special {
@@ -117,12 +115,7 @@ fn script() -> Result<String, Failure> {
     }
     script.push_str(PREPARATION);
     for page in workspace::files("docs/*.md")? {
-        if page == RELEASED_SPRING {
-            let commands = commands(&read(&page)?);
-            script.push_str(&format!(
-                "holdfast realm create released\n(\nexport HOLDFAST_REALM=released\n{commands})\n"
-            ));
-        } else if !FIRST.contains(&page.as_str()) && ![MOVING, BAD_JOBS, TAKEOVER].contains(&page.as_str()) {
+        if !FIRST.contains(&page.as_str()) && ![MOVING, BAD_JOBS, TAKEOVER].contains(&page.as_str()) {
             // Each way to deploy creates this key, and `key create` never overwrites one.
             script.push_str("rm -f root.key\n");
             script.push_str(&commands(&read(&page)?));
