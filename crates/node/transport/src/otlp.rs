@@ -1,89 +1,67 @@
-//! The spans of requests as messages of OTLP, the protocol of OpenTelemetry. The names of
-//! attributes are those of its semantic conventions.
+//! The spans of requests in the form of OpenTelemetry's SDK. The names of attributes are those of
+//! its semantic conventions.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use holdfast_node_base::spans::RequestSpans;
 use holdfast_node_base::stages::Stage;
 use holdfast_node_config::Config;
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::any_value::Value;
-use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status};
+use opentelemetry::trace::{SpanContext, SpanKind, Status, TraceState};
+use opentelemetry::{InstrumentationScope, KeyValue, TraceFlags, TraceId};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
 use tonic::Code;
 
-/// The OTLP resource, which describes this node.
+/// The resource, which describes this node.
 pub(super) fn resource(config: &Config) -> Resource {
-    Resource {
-        attributes: vec![
-            text_attribute("service.name", "holdfast"),
-            text_attribute("service.version", env!("CARGO_PKG_VERSION")),
-            text_attribute("service.instance.id", &config.node.id.to_string()),
-            text_attribute("holdfast.cluster.id", &config.cluster_id().to_string()),
-        ],
-        ..Resource::default()
-    }
-}
-
-/// The message with the spans of these requests.
-pub(super) fn export_request(resource: &Resource, requests: &[RequestSpans]) -> ExportTraceServiceRequest {
-    let scope = InstrumentationScope {
-        name: "holdfast".to_owned(),
-        ..InstrumentationScope::default()
-    };
-    let scope_spans = ScopeSpans {
-        scope: Some(scope),
-        spans: requests.iter().flat_map(request_spans).collect(),
-        ..ScopeSpans::default()
-    };
-    let resource_spans = ResourceSpans {
-        resource: Some(resource.clone()),
-        scope_spans: vec![scope_spans],
-        ..ResourceSpans::default()
-    };
-    ExportTraceServiceRequest {
-        resource_spans: vec![resource_spans],
-    }
+    let attributes = [
+        KeyValue::new("service.name", "holdfast"),
+        KeyValue::new("service.version", env!("CARGO_PKG_VERSION")),
+        KeyValue::new("service.instance.id", config.node.id.to_string()),
+        KeyValue::new("holdfast.cluster.id", config.cluster_id().to_string()),
+    ];
+    Resource::builder_empty().with_attributes(attributes).build()
 }
 
 /// The span of a request, and those of its stages.
-fn request_spans(request: &RequestSpans) -> Vec<Span> {
-    let trace_id = u128::from_str_radix(&request.trace_id, 16).unwrap_or_default();
-    let ended = request.ended.duration_since(UNIX_EPOCH).unwrap_or_default();
-    let began = ended.saturating_sub(request.duration);
-    let span = |id: u64, parent: Option<u64>, from: Duration, to: Duration| Span {
-        trace_id: trace_id.to_be_bytes().to_vec(),
-        span_id: id.to_be_bytes().to_vec(),
-        parent_span_id: parent.map_or_else(Vec::new, |parent| parent.to_be_bytes().to_vec()),
-        start_time_unix_nano: nanos(began + from),
-        end_time_unix_nano: nanos(began + to),
-        ..Span::default()
+pub(super) fn request_spans(request: &RequestSpans) -> Vec<SpanData> {
+    let trace_id = TraceId::from_hex(&request.trace_id).unwrap_or(TraceId::INVALID);
+    let began = request.ended - request.duration;
+    let span = |id: u64, parent: u64, from: Duration, to: Duration| SpanData {
+        span_context: SpanContext::new(trace_id, id.into(), TraceFlags::SAMPLED, false, TraceState::NONE),
+        parent_span_id: parent.into(),
+        parent_span_is_remote: false,
+        span_kind: SpanKind::Internal,
+        name: "".into(),
+        start_time: began + from,
+        end_time: began + to,
+        attributes: Vec::new(),
+        dropped_attributes_count: 0,
+        events: SpanEvents::default(),
+        links: SpanLinks::default(),
+        status: Status::Unset,
+        instrumentation_scope: InstrumentationScope::builder("holdfast").build(),
     };
-    let of_request = Span {
-        name: request.method.clone(),
-        kind: SpanKind::Server.into(),
+    // For the SDK, the parent 0 means none.
+    let parent = request.ids.parent.unwrap_or(0);
+    let of_request = SpanData {
+        name: request.method.clone().into(),
+        span_kind: SpanKind::Server,
+        parent_span_is_remote: request.ids.parent.is_some(),
         attributes: rpc_attributes(request),
-        status: is_server_error(request.code).then(|| Status {
-            code: StatusCode::Error.into(),
-            ..Status::default()
-        }),
-        ..span(
-            request.ids.id,
-            request.ids.parent,
-            Duration::ZERO,
-            request.duration,
-        )
-    };
-    let of_steps = request.stage_spans.ended.iter().map(|step| Span {
-        name: step.stage.name().to_owned(),
-        kind: match step.stage {
-            Stage::Forward => SpanKind::Client.into(),
-            _ => SpanKind::Internal.into(),
+        status: match is_server_error(request.code) {
+            true => Status::error(""),
+            false => Status::Unset,
         },
-        ..span(step.span_id, Some(request.ids.id), step.began, step.ended)
+        ..span(request.ids.id, parent, Duration::ZERO, request.duration)
+    };
+    let of_steps = request.stage_spans.ended.iter().map(|step| SpanData {
+        name: step.stage.name().into(),
+        span_kind: match step.stage {
+            Stage::Forward => SpanKind::Client,
+            _ => SpanKind::Internal,
+        },
+        ..span(step.span_id, request.ids.id, step.began, step.ended)
     });
     std::iter::once(of_request).chain(of_steps).collect()
 }
@@ -92,17 +70,17 @@ fn rpc_attributes(request: &RequestSpans) -> Vec<KeyValue> {
     let name = request.method.as_str();
     let (service, method) = name.split_once('/').unwrap_or(("", name));
     let mut attributes = vec![
-        text_attribute("rpc.system", "grpc"),
-        text_attribute("rpc.service", service),
-        text_attribute("rpc.method", method),
-        attribute("rpc.grpc.status_code", Value::IntValue(request.code as i64)),
+        KeyValue::new("rpc.system", "grpc"),
+        KeyValue::new("rpc.service", service.to_owned()),
+        KeyValue::new("rpc.method", method.to_owned()),
+        KeyValue::new("rpc.grpc.status_code", request.code as i64),
     ];
     if request.forwarded {
-        attributes.push(attribute("holdfast.forwarded", Value::BoolValue(true)));
+        attributes.push(KeyValue::new("holdfast.forwarded", true));
     }
     if request.stage_spans.left_out > 0 {
-        let left_out = Value::IntValue(request.stage_spans.left_out.into());
-        attributes.push(attribute("holdfast.stages_left_out", left_out));
+        let left_out = i64::from(request.stage_spans.left_out);
+        attributes.push(KeyValue::new("holdfast.stages_left_out", left_out));
     }
     attributes
 }
@@ -119,22 +97,6 @@ fn is_server_error(code: Code) -> bool {
             | Code::Unavailable
             | Code::DataLoss
     )
-}
-
-fn nanos(since_epoch: Duration) -> u64 {
-    u64::try_from(since_epoch.as_nanos()).unwrap_or(u64::MAX)
-}
-
-fn text_attribute(key: &str, value: &str) -> KeyValue {
-    attribute(key, Value::StringValue(value.to_owned()))
-}
-
-fn attribute(key: &str, value: Value) -> KeyValue {
-    KeyValue {
-        key: key.to_owned(),
-        value: Some(AnyValue { value: Some(value) }),
-        ..KeyValue::default()
-    }
 }
 
 #[cfg(test)]
@@ -167,23 +129,19 @@ pub(super) mod tests {
     #[test]
     fn the_steps_of_a_request_are_within_its_span() {
         let spans = request_spans(&sample_forwarded_spans());
-        let names: Vec<&str> = spans.iter().map(|span| span.name.as_str()).collect();
+        let names: Vec<&str> = spans.iter().map(|span| &*span.name).collect();
         assert_eq!(
             names,
             ["holdfast.v1.AccountService/CreateAccount", "prepare", "forward"]
         );
         let request = &spans[0];
-        assert_eq!(request.parent_span_id, 5_u64.to_be_bytes());
-        assert_eq!(
-            request.end_time_unix_nano - request.start_time_unix_nano,
-            1_000_000_000
-        );
-        assert_eq!(request.status.as_ref().unwrap().code, StatusCode::Error as i32);
+        assert_eq!(request.parent_span_id, 5.into());
+        assert_eq!(request.end_time, request.start_time + Duration::from_secs(1));
+        assert_eq!(request.status, Status::error(""));
         for step in &spans[1..] {
-            assert_eq!(step.parent_span_id, request.span_id);
-            assert_eq!(step.trace_id, request.trace_id);
-            assert!(request.start_time_unix_nano <= step.start_time_unix_nano);
-            assert!(step.end_time_unix_nano <= request.end_time_unix_nano);
+            assert_eq!(step.parent_span_id, request.span_context.span_id());
+            assert_eq!(step.span_context.trace_id(), request.span_context.trace_id());
+            assert!(request.start_time <= step.start_time && step.end_time <= request.end_time);
         }
     }
 
@@ -192,8 +150,8 @@ pub(super) mod tests {
         let mut request = sample_forwarded_spans();
         request.code = Code::AlreadyExists;
         let spans = request_spans(&request);
-        assert_eq!(spans[0].status, None);
-        let code = attribute("rpc.grpc.status_code", Value::IntValue(6));
+        assert_eq!(spans[0].status, Status::Unset);
+        let code = KeyValue::new("rpc.grpc.status_code", 6);
         assert!(spans[0].attributes.contains(&code), "{spans:?}");
     }
 }

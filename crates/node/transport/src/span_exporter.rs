@@ -1,29 +1,23 @@
-//! Sends the spans of requests to a collector, with OTLP over gRPC.
+//! Sends the spans of requests to a collector, with `opentelemetry-otlp` over gRPC.
 //!
 //! No request waits for the collector. A request that has ended puts its spans into a queue, and a
-//! task sends them. If the collector is down, too slow or refuses them, the queue fills, and
-//! further spans are dropped. They are counted, and the log says why.
+//! task exports them. If the collector is down, too slow or refuses them, spans are dropped and
+//! counted. The queue is ours, because the SDK's does not tell how many spans it drops.
 
-use std::fs;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use holdfast_node_base::metric_definitions::TRACE_SPANS_DROPPED_TOTAL;
 use holdfast_node_base::spans::RequestSpans;
 use holdfast_node_config::{Config, TracesSection};
-use holdfast_wire::status::code_name;
-use opentelemetry_proto::tonic::collector::trace::v1::trace_service_client::TraceServiceClient;
-use opentelemetry_proto::tonic::collector::trace::v1::{
-    ExportTraceServiceRequest, ExportTraceServiceResponse,
-};
-use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_otlp::{RetryPolicy, WithExportConfig, WithTonicConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::OTelSdkError;
+use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint};
-use tonic::{Code, Status};
+use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::{Instant, timeout, timeout_at};
+use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
 use super::certificates::Certificates;
 use super::{TransportError, otlp};
@@ -41,8 +35,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a message is retried while the collector is unreachable. It may just be restarting.
 const RETRY_WINDOW: Duration = Duration::from_secs(30);
-/// The pause before the first retry. It doubles each time.
-const RETRY_BACKOFF_MIN: Duration = Duration::from_secs(1);
 /// The minimum time between two warnings.
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -52,7 +44,6 @@ pub struct SpanExporter {
     queue: Mutex<Option<mpsc::Sender<RequestSpans>>>,
     /// The task that sends the queued spans.
     task: Mutex<Option<JoinHandle<()>>>,
-    dropped: Arc<DroppedSpans>,
 }
 
 impl SpanExporter {
@@ -70,22 +61,15 @@ impl SpanExporter {
     /// # Errors
     /// As for [`SpanExporter::check`].
     pub fn start(config: &Config) -> Result<Option<Self>, TransportError> {
-        let Some(endpoint) = endpoint(&config.traces).map_err(TransportError::Traces)? else {
+        let resource = otlp::resource(config);
+        let Some(exporter) = exporter(&config.traces, &resource).map_err(TransportError::Traces)? else {
             return Ok(None);
         };
         let (queue, requests) = mpsc::channel(QUEUE_LENGTH_MAX);
-        let dropped = Arc::new(DroppedSpans::default());
-        let delivery = ExportTask {
-            section: config.traces.clone(),
-            resource: otlp::resource(config),
-            client: client(&endpoint),
-            dropped: dropped.clone(),
-            warned: None,
-        };
+        let task = export_all(requests, exporter, config.traces.clone(), resource);
         Ok(Some(SpanExporter {
             queue: Mutex::new(Some(queue)),
-            task: Mutex::new(Some(tokio::spawn(delivery.run(requests)))),
-            dropped,
+            task: Mutex::new(Some(tokio::spawn(task))),
         }))
     }
 
@@ -95,7 +79,7 @@ impl SpanExporter {
         let Some(queue) = &*queue else { return };
         let spans = request.count();
         if queue.try_send(request).is_err() {
-            self.dropped.add(spans);
+            count_dropped(spans);
         }
     }
 
@@ -112,15 +96,8 @@ impl SpanExporter {
     }
 }
 
-/// The number of dropped spans since the last warning.
-#[derive(Default)]
-struct DroppedSpans(AtomicU64);
-
-impl DroppedSpans {
-    fn add(&self, spans: usize) {
-        self.0.fetch_add(spans as u64, Ordering::Relaxed);
-        metrics::counter!(TRACE_SPANS_DROPPED_TOTAL).increment(spans as u64);
-    }
+fn count_dropped(spans: usize) {
+    metrics::counter!(TRACE_SPANS_DROPPED_TOTAL).increment(spans as u64);
 }
 
 /// How to reach the collector. `None`: none is configured.
@@ -130,12 +107,13 @@ fn endpoint(section: &TracesSection) -> Result<Option<Endpoint>, String> {
     };
     let endpoint = Endpoint::from_shared(address.clone())
         .map_err(|error| format!("traces.endpoint is not valid: {error}"))?
-        .connect_timeout(CONNECT_TIMEOUT);
+        .connect_timeout(CONNECT_TIMEOUT)
+        .timeout(RESPONSE_TIMEOUT);
     let Some(path) = &section.ca else {
         return Ok(Some(endpoint));
     };
     let what = format!("traces.ca ({})", path.display());
-    let pem = fs::read_to_string(path).map_err(|error| format!("cannot read {what}: {error}"))?;
+    let pem = holdfast_text::read_file(path).map_err(|error| format!("cannot read {what}: {error}"))?;
     let authority = Certificates::read(what, &pem)?;
     let tls = ClientTlsConfig::new().ca_certificate(Certificate::from_pem(&pem));
     endpoint
@@ -144,132 +122,71 @@ fn endpoint(section: &TracesSection) -> Result<Option<Endpoint>, String> {
         .map_err(|error| format!("{} cannot be used: {error}", authority.what))
 }
 
-fn client(endpoint: &Endpoint) -> TraceServiceClient<Channel> {
-    TraceServiceClient::new(tonic::connect_lazy(endpoint))
+/// An exporter with a new connection. `None`: no collector is configured.
+fn exporter(
+    section: &TracesSection,
+    resource: &Resource,
+) -> Result<Option<opentelemetry_otlp::SpanExporter>, String> {
+    let Some(endpoint) = endpoint(section)? else {
+        return Ok(None);
+    };
+    let mut exporter = opentelemetry_otlp::SpanExporter::builder()
+        .with_tonic()
+        .with_channel(tonic::connect_lazy(&endpoint))
+        .with_retry_policy(RetryPolicy::recommended().with_max_retries(usize::MAX))
+        .with_timeout(RETRY_WINDOW)
+        .build()
+        .map_err(|error| format!("traces: {error}"))?;
+    exporter.set_resource(resource);
+    Ok(Some(exporter))
 }
 
-/// Collects the requests for the next message. `None`: the node is shutting down, and the queue is
+/// Collects the spans for the next message. `None`: the node is shutting down, and the queue is
 /// empty.
-async fn next_span_batch(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<RequestSpans>> {
-    let first = queue.recv().await?;
+async fn next_span_batch(queue: &mut mpsc::Receiver<RequestSpans>) -> Option<Vec<SpanData>> {
+    let mut spans = otlp::request_spans(&queue.recv().await?);
     let due = Instant::now() + BATCH_WINDOW;
-    let mut spans = first.count();
-    let mut requests = vec![first];
-    while spans < SPANS_PER_MESSAGE
+    while spans.len() < SPANS_PER_MESSAGE
         && let Ok(Some(next)) = timeout_at(due, queue.recv()).await
     {
-        spans += next.count();
-        requests.push(next);
+        spans.extend(otlp::request_spans(&next));
     }
-    Some(requests)
+    Some(spans)
 }
 
-/// Whether the error is retryable. This follows OTLP, except that `Unknown` is retried too, because
-/// it mostly means a broken connection.
-fn is_retryable(code: Code) -> bool {
-    matches!(
-        code,
-        Code::Unknown
-            | Code::Cancelled
-            | Code::DeadlineExceeded
-            | Code::Aborted
-            | Code::OutOfRange
-            | Code::Unavailable
-            | Code::DataLoss
-    )
-}
-
-/// The task that sends spans.
-struct ExportTask {
+async fn export_all(
+    mut queue: mpsc::Receiver<RequestSpans>,
+    mut current: opentelemetry_otlp::SpanExporter,
     section: TracesSection,
     resource: Resource,
-    client: TraceServiceClient<Channel>,
-    dropped: Arc<DroppedSpans>,
-    /// The time of the last warning.
-    warned: Option<Instant>,
-}
-
-impl ExportTask {
-    async fn run(mut self, mut queue: mpsc::Receiver<RequestSpans>) {
-        while let Some(requests) = next_span_batch(&mut queue).await {
-            self.send_with_retries(&requests).await;
+) {
+    let mut warned: Option<Instant> = None;
+    while let Some(spans) = next_span_batch(&mut queue).await {
+        let count = spans.len();
+        // The channel's timeout covers neither a TLS handshake nor the body of a response.
+        let limit = RETRY_WINDOW + RESPONSE_TIMEOUT;
+        let result = timeout(limit, current.export(spans)).await;
+        let Err(why) = result.unwrap_or(Err(OTelSdkError::Timeout(limit))) else {
+            continue;
+        };
+        count_dropped(count);
+        if warned.is_none_or(|at| at.elapsed() >= WARN_INTERVAL) {
+            warned = Some(Instant::now());
+            tracing::warn!(%why, "the collector does not accept all traces");
         }
-    }
-
-    /// Sends a message, and retries while the collector is unreachable.
-    async fn send_with_retries(&mut self, requests: &[RequestSpans]) {
-        let spans: usize = requests.iter().map(RequestSpans::count).sum();
-        let message = otlp::export_request(&self.resource, requests);
-        let give_up = Instant::now() + RETRY_WINDOW;
-        let mut pause = RETRY_BACKOFF_MIN;
-        loop {
-            let status = match self.send(message.clone()).await {
-                Ok(response) => return self.handle_response(response),
-                Err(status) => status,
-            };
-            let is_last = !is_retryable(status.code()) || Instant::now() + pause > give_up;
-            if is_last {
-                self.dropped.add(spans);
-            }
-            self.log_warning(&format!("{}: {}", code_name(status.code()), status.message()));
-            self.reconnect().await;
-            if is_last {
-                return;
-            }
-            sleep(pause).await;
-            pause *= 2;
+        // The CA certificate may have been renewed. Reading it blocks if a network file system hangs.
+        let (section, resource) = (section.clone(), resource.clone());
+        if let Ok(Ok(Some(new))) = spawn_blocking(move || exporter(&section, &resource)).await {
+            current = new;
         }
-    }
-
-    async fn send(
-        &mut self,
-        message: ExportTraceServiceRequest,
-    ) -> Result<ExportTraceServiceResponse, Status> {
-        match timeout(RESPONSE_TIMEOUT, self.client.export(message)).await {
-            Ok(answer) => answer.map(tonic::Response::into_inner),
-            Err(_) => Err(Status::deadline_exceeded("the collector does not answer")),
-        }
-    }
-
-    /// Handles a successful response, which may still reject some of the spans.
-    fn handle_response(&mut self, response: ExportTraceServiceResponse) {
-        let partial = response.partial_success.unwrap_or_default();
-        let rejected = usize::try_from(partial.rejected_spans).unwrap_or(0);
-        if rejected > 0 {
-            self.dropped.add(rejected);
-            self.log_warning(&format!(
-                "the collector rejected spans: {}",
-                partial.error_message
-            ));
-        } else if self.dropped.0.load(Ordering::Relaxed) > 0 {
-            self.log_warning("the collector is too slow, or was unreachable");
-        }
-    }
-
-    /// Reconnects after an error, and reads the CA certificate again, which may have been renewed.
-    async fn reconnect(&mut self) {
-        let section = self.section.clone();
-        // Runs on a thread for blocking work, because a network file system may hang.
-        let endpoint = tokio::task::spawn_blocking(move || endpoint(&section)).await;
-        if let Ok(Ok(Some(endpoint))) = endpoint {
-            self.client = client(&endpoint);
-        }
-    }
-
-    /// Logs why spans do not arrive, at most once per [`WARN_INTERVAL`].
-    fn log_warning(&mut self, why: &str) {
-        if self.warned.is_some_and(|at| at.elapsed() < WARN_INTERVAL) {
-            return;
-        }
-        self.warned = Some(Instant::now());
-        let dropped = self.dropped.0.swap(0, Ordering::Relaxed);
-        tracing::warn!(why, dropped, "the collector does not accept all traces");
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::path::PathBuf;
+
+    use metrics_exporter_prometheus::PrometheusBuilder;
 
     use super::*;
     use crate::otlp::tests::sample_forwarded_spans;
@@ -280,16 +197,20 @@ mod tests {
         let exporter = SpanExporter {
             queue: Mutex::new(Some(queue)),
             task: Mutex::new(None),
-            dropped: Arc::default(),
         };
-        for _ in 0..5 {
-            exporter.send(sample_forwarded_spans());
-        }
-        let spans = sample_forwarded_spans().count() as u64;
-        assert_eq!(exporter.dropped.0.load(Ordering::Relaxed), 3 * spans);
+        let recorder = PrometheusBuilder::new().build_recorder();
+        metrics::with_local_recorder(&recorder, || {
+            (0..5).for_each(|_| exporter.send(sample_forwarded_spans()))
+        });
+        let spans = sample_forwarded_spans().count();
+        let scrape = recorder.handle().render();
+        assert!(
+            scrape.contains(&format!("holdfast_trace_spans_dropped_total {}\n", 3 * spans)),
+            "{scrape}"
+        );
         exporter.finish(Duration::ZERO).await;
         exporter.send(sample_forwarded_spans());
-        assert_eq!(next_span_batch(&mut requests).await.unwrap().len(), 2);
+        assert_eq!(next_span_batch(&mut requests).await.unwrap().len(), 2 * spans);
         assert!(next_span_batch(&mut requests).await.is_none(), "the node stops");
     }
 
