@@ -2,6 +2,8 @@
 
 use std::io::Write;
 
+use jiff::fmt::friendly::{FractionalUnit, SpanPrinter};
+use jiff::{SignedDuration, Span, SpanRound, Unit};
 use serde_json::Value;
 
 use crate::terminal::exit::{Exit, Failure};
@@ -112,9 +114,52 @@ pub(crate) fn format_bytes(count: u64) -> String {
     }
 }
 
+/// Rounds a duration for display: `850µs`, `1.2ms`, `1.2s`, `4m 10s` or `3h 5m`.
+pub(crate) fn format_duration(seconds: f64) -> String {
+    let (unit, step, fraction) = match seconds {
+        ..0.001 => (Unit::Microsecond, 1, None),
+        ..0.01 => (Unit::Microsecond, 100, Some(FractionalUnit::Millisecond)),
+        ..1.0 => (Unit::Millisecond, 1, None),
+        ..60.0 => (Unit::Millisecond, 100, Some(FractionalUnit::Second)),
+        ..3_600.0 => (Unit::Second, 1, None),
+        ..86_400.0 => (Unit::Minute, 1, None),
+        _ => (Unit::Hour, 1, None),
+    };
+    let rounding = SpanRound::new().largest(Unit::Day).smallest(unit).increment(step);
+    let span = SignedDuration::try_from_secs_f64(seconds)
+        .and_then(Span::try_from)
+        .and_then(|span| span.round(rounding.days_are_24_hours()));
+    // Only thousands of years are out of range.
+    span.map_or_else(
+        |_| format!("{seconds:.0}s"),
+        |span| SpanPrinter::new().fractional(fraction).span_to_string(&span),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn durations_have_a_suitable_unit() {
+        let seconds = [
+            0.0,
+            0.00085,
+            0.00123,
+            0.5,
+            1.21,
+            61.0,
+            11_100.0,
+            93_600.0,
+            7_776_000.0,
+        ];
+        assert_eq!(
+            seconds.map(format_duration),
+            [
+                "0s", "850µs", "1.2ms", "500ms", "1.2s", "1m 1s", "3h 5m", "1d 2h", "90d"
+            ]
+        );
+    }
 
     #[test]
     fn bytes_are_shown_with_a_unit() {

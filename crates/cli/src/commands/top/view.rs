@@ -8,7 +8,7 @@ use holdfast_formats::json::time_text;
 use prost_types::{Duration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::terminal::output::{format_bytes, format_table};
+use crate::terminal::output::{format_bytes, format_duration, format_table};
 
 /// Maximum number of slow requests in the text.
 const SLOW_REQUESTS_MAX: usize = 10;
@@ -182,8 +182,8 @@ fn methods_table(overview: &v1::GetOverviewResponse) -> Option<String> {
             short_method_name(name),
             rate_text(calls.calls_per_second),
             rate_text(calls.failures_per_second),
-            duration_text(calls.median),
-            duration_text(calls.p99),
+            format_duration(calls.median),
+            format_duration(calls.p99),
         ]
     };
     let rows: Vec<Vec<String>> = busiest.iter().map(row).collect();
@@ -230,7 +230,7 @@ fn slow_requests_table(overview: &v1::GetOverviewResponse) -> Option<String> {
             node.to_string(),
             short_method_name(&request.method),
             request.code.clone(),
-            duration_text(seconds(request.duration)),
+            format_duration(seconds(request.duration)),
             stages_text(request),
             request.trace_id.clone(),
         ]
@@ -258,7 +258,7 @@ fn stages_text(request: &v1::RequestTiming) -> String {
     long.sort_by(|(_, a), (_, b)| b.total_cmp(a));
     let texts: Vec<String> = long
         .iter()
-        .map(|(stage, took)| format!("{stage} {}", duration_text(*took)))
+        .map(|(stage, took)| format!("{stage} {}", format_duration(*took)))
         .collect();
     texts.join(", ")
 }
@@ -268,7 +268,7 @@ fn consumer_lines(overview: &v1::GetOverviewResponse) -> Option<String> {
     let lines: Vec<String> = statuses
         .flat_map(|status| status.watches.iter().map(move |watch| (status.node_id, watch)))
         .map(|(node, watch)| {
-            let behind = duration_text(seconds(watch.lag));
+            let behind = format_duration(seconds(watch.lag));
             format!(
                 "node {node} streams changes to {}, {behind} behind",
                 watch.consumer
@@ -286,7 +286,7 @@ fn backup_line(overview: &v1::GetOverviewResponse) -> String {
     format!(
         "newest backup: {}, {} old, {}",
         backup.name,
-        duration_text(age_ms as f64 / 1_000.0),
+        format_duration(age_ms as f64 / 1_000.0),
         format_bytes(backup.size_bytes)
     )
 }
@@ -371,37 +371,12 @@ fn rate_text(rate: f64) -> String {
     }
 }
 
-/// For example `850 µs`, `1.2 ms`, `1.2 s` or `3 h 5 min`.
-fn duration_text(seconds: f64) -> String {
-    let minutes = (seconds / 60.0) as u64;
-    match seconds {
-        ..0.001 => format!("{:.0} µs", seconds * 1e6),
-        ..0.01 => format!("{:.1} ms", seconds * 1e3),
-        ..1.0 => format!("{:.0} ms", seconds * 1e3),
-        ..60.0 => format!("{seconds:.1} s"),
-        ..3_600.0 => format!("{minutes} min"),
-        ..86_400.0 => format!("{} h {} min", minutes / 60, minutes % 60),
-        _ => format!("{} d {} h", minutes / 1_440, minutes / 60 % 24),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_a_suitable_unit() {
-        let shown = [0.00085, 0.0012, 0.5, 1.21, 61.0, 11_100.0, 93_600.0].map(duration_text);
-        let expected = [
-            "850 µs",
-            "1.2 ms",
-            "500 ms",
-            "1.2 s",
-            "1 min",
-            "3 h 5 min",
-            "1 d 2 h",
-        ];
-        assert_eq!(shown, expected);
+    fn only_small_rates_have_a_fraction() {
         assert_eq!([-0.0, 0.23, 12.4].map(rate_text), ["0", "0.2", "12"]);
     }
 
@@ -451,7 +426,7 @@ mod tests {
             "NO LEADER",
             "DOWN",
             "node 2: it did not respond",
-            "commit 810 ms, latch 2.0 ms",
+            "commit 810ms, latch 2ms",
             "changes to la[2Jke",
             "no backup",
         ] {

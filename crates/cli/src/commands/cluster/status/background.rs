@@ -5,6 +5,7 @@ use holdfast_formats::json::time_text;
 use serde_json::{Value, json};
 
 use super::millis;
+use crate::terminal::output::format_duration;
 
 /// A line for each background task that is failing, blocked or running.
 pub(super) fn background_task_lines(node: &v1::NodeStatus) -> String {
@@ -25,30 +26,18 @@ pub(super) fn background_task_lines(node: &v1::NodeStatus) -> String {
 
 /// One line for each of the node's logs, with how much history that log retains.
 pub(super) fn log_retention_lines(node: &v1::NodeStatus) -> String {
+    let text = |time: Option<prost_types::Duration>| format_duration(time.unwrap_or_default().seconds as f64);
     let line = |log: &v1::LogReach| {
         let limit = match log.limited_by_size {
             true => format!(
                 " instead of {}, because of the limit on its size",
-                coarse_duration(log.retention)
+                text(log.retention)
             ),
             false => String::new(),
         };
-        format!(
-            "\nlog {} reaches back {}{limit}",
-            log.log,
-            coarse_duration(log.reach)
-        )
+        format!("\nlog {} reaches back {}{limit}", log.log, text(log.reach))
     };
     node.logs.iter().map(line).collect()
-}
-
-fn coarse_duration(time: Option<prost_types::Duration>) -> String {
-    match time.map_or(0, |time| time.seconds) {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ 120..7_200 => format!("{} minutes", seconds / 60),
-        seconds @ 7_200..172_800 => format!("{} hours", seconds / 3_600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
 }
 
 pub(super) fn task_json(duty: &v1::DutyStatus) -> Value {
@@ -107,7 +96,7 @@ mod tests {
         );
         assert_eq!(
             log_retention_lines(&node),
-            "\nlog audit.read reaches back 27 minutes instead of 90 days, because of the limit on its size"
+            "\nlog audit.read reaches back 27m instead of 90d, because of the limit on its size"
         );
         node.privacy.get_or_insert_default().pass_obstacle = "a backup".into();
         assert!(background_task_lines(&node).starts_with("\nnode 2: task pass waits: a backup\n"));
