@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use data_encoding::BASE32_NOPAD_NOCASE;
 
 /// Decodes Base64 in the standard or the URL-safe alphabet, with or without padding.
 pub fn base64(text: &str) -> Option<Vec<u8>> {
@@ -11,21 +12,13 @@ pub fn base64(text: &str) -> Option<Vec<u8>> {
 
 /// Decodes Base32 (RFC 4648) as authenticator apps show it: in any case, and in groups.
 pub fn base32(text: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut buffer, mut bits) = (Vec::new(), 0_u32, 0);
-    for digit in text.bytes().filter(|b| !matches!(b, b' ' | b'-' | b'=')) {
-        let value = match digit.to_ascii_uppercase() {
-            letter @ b'A'..=b'Z' => letter - b'A',
-            number @ b'2'..=b'7' => number - b'2' + 26,
-            _ => return None,
-        };
-        buffer = (buffer << 5) | u32::from(value);
-        bits += 5;
-        if bits >= 8 {
-            bits -= 8;
-            bytes.push((buffer >> bits) as u8);
-            buffer &= (1 << bits) - 1;
-        }
-    }
+    let mut digits = text.replace([' ', '-', '='], "");
+    // Services issue secrets of any length, and apps drop the bits that do not fill a byte. So
+    // complete the last group, which the decoder insists on, and cut the result.
+    let length = digits.len() * 5 / 8;
+    digits.push_str(&"A".repeat(digits.len().next_multiple_of(8) - digits.len()));
+    let mut bytes = BASE32_NOPAD_NOCASE.decode(digits.as_bytes()).ok()?;
+    bytes.truncate(length);
     Some(bytes)
 }
 
@@ -47,5 +40,18 @@ mod tests {
             assert_eq!(base32(text).as_deref(), Some(&b"foobar"[..]), "{text}");
         }
         assert_eq!(base32("hunter2!"), None);
+    }
+
+    #[test]
+    fn bits_of_a_secret_that_fill_no_byte_are_dropped() {
+        for (text, bytes) in [
+            ("MZXW6YTB7", "fooba"),
+            ("MZX", "f"),
+            ("MZXW6Y", "foo"),
+            ("MZ", "f"),
+        ] {
+            assert_eq!(base32(text).as_deref(), Some(bytes.as_bytes()), "{text}");
+        }
+        assert_eq!(base32("MZXW6YTB1"), None);
     }
 }
