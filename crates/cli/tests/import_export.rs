@@ -142,8 +142,14 @@ fn a_file_that_holds_no_accounts_is_named_once() {
     let path = directory.path().join("accounts");
     let name = path.to_str().unwrap();
     for (content, words) in [
-        (&b"\x1f\x8b\x08\0\0\0"[..], "gunzip -c"),
-        (b"PK\x03\x04", "CSV UTF-8"),
+        (&b"\x1f\x8b\x08\0\0\0"[..], "Unpack a compressed file"),
+        (b"PK\x03\x04\x14\0", "CSV UTF-8"),
+        (b"i\0d\0\n\0a\0\n\0", "--encoding utf-16le"),
+        (b"\xff\xfe\0\0{\0\0\0}\0\0\0", "iconv -f utf-32"),
+        (
+            b"id,attributes.Stra\xdfe\n1,a\n",
+            "line 1 has bytes that do not fit",
+        ),
         (b"ann\nben\ncem\n", "one JSON object per line"),
         (b"email,shoe size\na@example.org,43\n", "rename or remove them"),
         (b"id,display_name\n1,Ann\n2,Zo\xeb\n", "--encoding windows-1252"),

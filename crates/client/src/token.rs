@@ -77,14 +77,13 @@ impl fmt::Debug for TokenSource {
     }
 }
 
-/// Reads a token file, up to twice the maximum token size, which is enough to detect an oversized
-/// file.
+/// Reads enough of a token file to detect an oversized token, also in UTF-16.
 fn read_token_file(path: &Path) -> std::io::Result<String> {
-    std::io::read_to_string(std::fs::File::open(path)?.take(2 * TOKEN_BYTES_MAX as u64))
+    holdfast_text::read(std::fs::File::open(path)?.take(4 * TOKEN_BYTES_MAX as u64))
 }
 
 fn bearer_header(text: &str) -> Result<BearerHeader, String> {
-    let token = text.trim_start_matches('\u{feff}').trim();
+    let token = text.trim();
     let is_token = (1..=TOKEN_BYTES_MAX).contains(&token.len())
         && token
             .bytes()

@@ -62,7 +62,7 @@ pub fn read_file(path: impl AsRef<Path>) -> io::Result<String> {
 }
 
 /// Checks the decoded bytes of a whole text.
-pub fn into_string(decoded: Vec<u8>) -> Result<String, DecodeError> {
+fn into_string(decoded: Vec<u8>) -> Result<String, DecodeError> {
     String::from_utf8(decoded).map_err(|error| {
         let before = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         DecodeError::Malformed(before.split(|byte| *byte == b'\n').count() as u64)

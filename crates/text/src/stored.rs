@@ -8,6 +8,11 @@ use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 
 use crate::reader::{NOT_UTF8, transcode};
 
+/// The text of the file. An error of the kind `InvalidData` names the line that is not text.
+pub fn read(bytes: &[u8]) -> std::io::Result<String> {
+    Ok(crate::into_string(decode(bytes))?)
+}
+
 /// The file as UTF-8, without its byte order mark. Bytes that do not fit come out as invalid UTF-8.
 pub fn decode(bytes: &[u8]) -> Vec<u8> {
     // A shell that appends a line end to UTF-16 leaves an odd byte.

@@ -38,8 +38,8 @@ use crate::terminal::progress::{Progress, is_visible};
 /// Import accounts from JSON Lines, other JSON or a CSV table.
 ///
 /// Reads the JSON and CSV files that `export` writes. Also reads JSON objects that span several
-/// lines, JSON arrays, and CSV tables whose first row names the columns. Any Unicode encoding is
-/// detected. With --from, reads the users of other services.
+/// lines, JSON arrays, and CSV tables whose first row names the columns. With --from, reads the
+/// users of other services.
 #[derive(Debug, Args)]
 pub(crate) struct Import {
     /// File to import (`-`: standard input).
@@ -62,7 +62,8 @@ pub(crate) struct Import {
     /// whose deletion was requested are rejected.
     #[arg(long)]
     restore: bool,
-    /// Encoding of a file that is not Unicode, such as windows-1252 or cp850.
+    /// Encoding of a file without a byte order mark, such as windows-1252 or utf-16le. By default,
+    /// it is UTF-8.
     #[arg(long, value_name = "NAME", value_parser = text::encoding)]
     encoding: Option<NamedEncoding>,
     /// Write rejected lines to this file, as JSON Lines (`-`: standard output). A resumed import

@@ -43,7 +43,8 @@ pub(crate) struct Load {
     /// The realm gets the rules of the export, except for those in --rules.
     #[arg(long)]
     restore: bool,
-    /// Encoding of a file that is not Unicode, such as windows-1252 or cp850.
+    /// Encoding of a file without a byte order mark, such as windows-1252 or utf-16le. By default,
+    /// it is UTF-8.
     #[arg(long, value_name = "NAME", value_parser = text::encoding)]
     encoding: Option<NamedEncoding>,
     /// Write rejected lines to this file, as `import` does. They are written in the last stage.

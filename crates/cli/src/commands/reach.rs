@@ -1,7 +1,7 @@
 //! Reports which kinds of session a command has ended, and which it could not end.
 
-use holdfast_backup::shell_quote;
 use holdfast_client::{ClientError, v1};
+use holdfast_text::shell_quote;
 use holdfast_types::SessionStampScope;
 use serde_json::{Value, json};
 

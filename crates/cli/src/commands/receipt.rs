@@ -8,6 +8,7 @@ use holdfast_client::v1;
 use holdfast_formats::files;
 use holdfast_keys::ReceiptKey;
 use holdfast_keys::note::{self, NOTE_BYTES_MAX, NoteError};
+use holdfast_text::stored;
 use serde_json::json;
 
 use crate::commands::cluster::privacy;
@@ -143,7 +144,9 @@ impl Verify {
         // for a file name.
         let key = match Path::new(&self.key) {
             path if !path.is_file() && self.key.contains('+') => self.key.clone(),
-            path => String::from_utf8_lossy(&read_size_limited_file(path)?).replace('\u{feff}', ""),
+            // Concatenated files have byte order marks in the middle.
+            path => String::from_utf8_lossy(&stored::decode(&read_size_limited_file(path)?))
+                .replace('\u{feff}', ""),
         };
         let receipt = read_size_limited_file(&self.file)?;
         let text = verify_with_any_key(&receipt, &key).map_err(|error| {

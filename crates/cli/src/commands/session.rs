@@ -105,9 +105,10 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
 /// machine.
 fn read_token() -> Result<String, Failure> {
     let mut line = String::new();
-    let read = std::io::stdin().lock().take(TOKEN_BYTES_MAX).read_line(&mut line);
+    let read = holdfast_text::Reader::new(std::io::stdin(), None)
+        .and_then(|text| text.take(TOKEN_BYTES_MAX).read_line(&mut line));
     read.map_err(|error| Failure::io("standard input", &error))?;
-    match line.trim_start_matches('\u{feff}').trim() {
+    match line.trim() {
         "" => Err(Failure::usage("standard input has no token")),
         token => Ok(token.to_owned()),
     }

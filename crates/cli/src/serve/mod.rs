@@ -4,7 +4,6 @@
 //! that create the data of a node, such as `backup restore`, use the same settings and directory.
 
 pub(crate) mod data_dir;
-mod invisible;
 mod log_level;
 mod logging;
 mod memory;

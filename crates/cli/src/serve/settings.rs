@@ -10,7 +10,7 @@ use holdfast_formats::text;
 use holdfast_node::Config;
 use serde_json::json;
 
-use super::{invisible, log_level, memory, mistakes};
+use super::{log_level, memory, mistakes};
 use crate::terminal::exit::Failure;
 
 /// The sources of settings that the command line names.
@@ -43,24 +43,6 @@ pub(crate) fn read_node_config(file: &Path) -> Result<Config, Failure> {
 
 /// Reads and validates the configuration. Returns it with warnings.
 pub(crate) fn validate(
-    sources: &SettingSources,
-    settings: config::Config,
-) -> Result<(Config, Vec<String>), Failure> {
-    let given = settings.clone().try_deserialize().unwrap_or_default();
-    deserialize_and_validate(sources, settings).map_err(|failure| {
-        with_invisible_char_note(failure, invisible::find_invisible_char_in_settings("", &given))
-    })
-}
-
-/// Appends the description of an invisible character to a failure that it may have caused.
-fn with_invisible_char_note(mut failure: Failure, invisible: Option<String>) -> Failure {
-    if let Some(found) = invisible {
-        failure.message = format!("{}\n  {found}", failure.message.trim_end());
-    }
-    failure
-}
-
-fn deserialize_and_validate(
     sources: &SettingSources,
     settings: config::Config,
 ) -> Result<(Config, Vec<String>), Failure> {
@@ -109,18 +91,17 @@ pub(crate) fn merge_sources(
     environment: impl Iterator<Item = (String, String)>,
 ) -> Result<config::Config, Failure> {
     let mut builder = config::Config::builder();
-    let mut text = String::new();
-    if let Some(path) = sources.file.as_deref().filter(|path| is_stdin(path)) {
-        text = text::read(path)?;
-        builder = builder.add_source(config::File::from_str(&text, config::FileFormat::Toml));
-    } else if let Some(path) = &sources.file {
-        if !path.exists() {
+    if let Some(path) = &sources.file {
+        if !is_stdin(path) && !path.exists() {
             return Err(Failure::usage(format!(
                 "the configuration file {} does not exist",
                 path.display()
             )));
         }
-        builder = builder.add_source(config::File::from(path.as_path()).format(config::FileFormat::Toml));
+        builder = builder.add_source(config::File::from_str(
+            &text::read(path)?,
+            config::FileFormat::Toml,
+        ));
     }
     let environment = config::Environment::default()
         .separator("__")
@@ -136,15 +117,11 @@ pub(crate) fn merge_sources(
             .set_override_option(name, value.clone())
             .map_err(config_error)?;
     }
-    builder.build().map_err(|error| {
-        // Read the file again to look for invisible characters, unless it is a pipe, which can be
-        // read only once.
-        let file = sources
-            .file
-            .as_deref()
-            .filter(|path| !is_stdin(path) && path.is_file());
-        let text = file.and_then(|path| text::read(path).ok()).unwrap_or(text);
-        with_invisible_char_note(config_error(error), invisible::find_invisible_char_in_text(&text))
+    builder.build().map_err(|error| match (&sources.file, error) {
+        (Some(path), config::ConfigError::FileParse { cause, .. }) => {
+            Failure::usage(format!("configuration: {}: {cause}", path.display()))
+        }
+        (_, error) => config_error(error),
     })
 }
 
@@ -287,21 +264,35 @@ mod tests {
     }
 
     #[test]
-    fn an_invisible_character_is_named() {
+    fn a_file_in_utf16_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("node.toml");
+        let text = "\u{feff}[node]\r\nid = 7\r\n".encode_utf16();
+        std::fs::write(&file, Vec::from_iter(text.flat_map(u16::to_le_bytes))).unwrap();
+        let settings = merge_sources(&sources(Some(file)), environment(&[])).unwrap();
+        assert_eq!(settings.get_int("node.id").unwrap(), 7);
+    }
+
+    #[test]
+    fn the_place_of_a_wrong_character_is_named() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("node.toml");
         for (text, expected) in [
             (
-                "# a\u{a0}node\n[node]\nid =\u{a0}1\n",
-                "line 3 has a no-break space (U+00A0) in column 5",
+                "# a\u{a0}node\n[node]\nid =\u{a0}1\n".as_bytes(),
+                "line 3, column 5",
             ),
             (
-                "[node]\ndata_dir = \u{201c}data\u{201d}\n",
-                "a typographic quotation mark (U+201C)",
+                "[node]\ndata_dir = \u{201c}data\u{201d}\n".as_bytes(),
+                "node.toml: TOML parse error at line 2",
             ),
             (
-                "[listen]\npeer = \"127.0.0.1:1\u{200b}\"\n",
-                "listen.peer has an invisible character (U+200B)",
+                "[listen]\npeer = \"127.0.0.1:1\u{200b}\"\n".as_bytes(),
+                "listen.peer",
+            ),
+            (
+                b"[node]\ndata_dir = \"d\xe4ten\"\n",
+                "node.toml: line 2 has bytes that do not fit",
             ),
         ] {
             std::fs::write(&file, text).unwrap();

@@ -46,7 +46,7 @@ fn is_key_mismatch(certificate: &str, key: &str) -> bool {
 
 /// Reads a PEM file. Fails unless the file contains the text `mark`.
 fn read_pem(path: &Path, mark: &str, expected: &str) -> Result<String, Failure> {
-    let text = text::read(path)?;
+    let text = text::read_stored(path)?;
     match text.contains(mark) {
         true => Ok(text),
         false => Err(Failure::usage(format!(

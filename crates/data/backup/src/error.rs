@@ -194,15 +194,6 @@ impl RefusalKind {
     }
 }
 
-/// Quotes an argument of a shell command that a hint suggests, if it needs quotes.
-pub fn shell_quote(text: &str) -> String {
-    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "-_./:@+=,".contains(sign);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
-    }
-}
-
 impl From<EngineError> for BackupError {
     fn from(error: EngineError) -> Self {
         BackupError::Local(error.to_string())

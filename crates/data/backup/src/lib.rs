@@ -57,7 +57,7 @@ mod workers;
 mod write;
 
 pub use clock_corrections::ArchivedCorrections;
-pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError, shell_quote};
+pub use error::{BackupError, Fault, Refusal, RefusalKind, StoreError};
 pub use generations::{
     BackupQuery, ChosenBackup, ClusterFamily, ClusterFileRemoval, Fence, FenceConfirmations, Generations,
     LiftFenceRequest, Liveness, Provenance, Role, Summary,

@@ -89,7 +89,7 @@ fn percent_decode(text: &str) -> Result<String, Error> {
 
 /// The first line of a file with a password.
 pub fn read_password_file(path: &Path) -> Result<String, Error> {
-    let text = std::fs::read_to_string(path).map_err(|error| Error::io(path.display(), &error))?;
+    let text = holdfast_text::read_file(path).map_err(|error| Error::io(path.display(), &error))?;
     match text.lines().next() {
         Some(line) if !line.is_empty() => Ok(line.to_owned()),
         _ => Err(Error::invalid(format!(

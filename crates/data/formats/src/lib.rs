@@ -7,7 +7,7 @@
 //! | [`providers`] | makes accounts of the users that other programs have exported |
 //! | [`table`] | the columns and cells of a table of accounts |
 //! | [`json`] | the JSON form of accounts and changes |
-//! | [`text`] | decodes text, and finds where its records end |
+//! | [`text`] | opens text, and finds where its records end |
 //! | [`otpauth`], [`binary`] | secrets as people write them |
 //! | [`files`] | standard streams, and files that only their owner can read |
 //!

@@ -14,7 +14,7 @@ use holdfast_formats::text::{self, NamedEncoding};
 use crate::dry_run::ItemValidator;
 use crate::lines::ConversionSettings;
 use crate::rejects::ensure_safe_to_overwrite;
-use crate::source::{Source, add_user_options_to_hint, ensure_different_files};
+use crate::source::{Source, ensure_different_files};
 use crate::survey::{ClaimSorter, SurveyResults};
 use crate::{EditArgs, Mode, SourceFormatArgs};
 
@@ -73,7 +73,7 @@ impl Input {
         };
         if let Source::File { .. } = input.source {
             let records = input.open_records_with_filter(|bytes| bytes)?;
-            records.check_encoding(&input.reading.file)?;
+            records.check_encoding(&input.reading.file, input.reading.encoding)?;
             input.opened = Some(records);
         }
         input.survey.is_foreign = !matches!(input.origin, Origin::Holdfast);
@@ -103,8 +103,7 @@ impl Input {
     ) -> Result<Records, Error> {
         let InputOptions { file, encoding, .. } = &self.reading;
         let (name, bytes) = text::open(file)?;
-        let records = Records::from_reader(name, filter(bytes), *encoding, self.origin.clone());
-        let records = records.map_err(|error| add_user_options_to_hint(error, file, std::env::args_os()))?;
+        let records = Records::from_reader(name, filter(bytes), *encoding, self.origin.clone())?;
         self.reading
             .mode
             .check_suits_csv_table(records, self.reading.replace)

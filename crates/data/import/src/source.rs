@@ -1,11 +1,9 @@
 //! The input of an import: a file, which can be read again, or a stream.
 
-use std::ffi::OsString;
 use std::path::Path;
 
 use holdfast_formats::Error;
 use holdfast_formats::files::{is_descriptor_path, is_same_file, is_stdin};
-use holdfast_formats::text::quoted;
 
 /// The source of the accounts.
 pub enum Source {
@@ -70,29 +68,6 @@ pub fn ensure_different_files(input: &Path, rejects: &Path) -> Result<(), Error>
     Ok(())
 }
 
-/// Adds the user's options to a hint such as `gunzip -c FILE | holdfast import -`. `command` is the
-/// current command line, in which `file` is replaced by `-`.
-pub(super) fn add_user_options_to_hint(
-    mut failure: Error,
-    file: &Path,
-    command: impl Iterator<Item = OsString>,
-) -> Error {
-    let Some(unpack) = failure
-        .hint
-        .as_ref()
-        .and_then(|hint| hint.strip_suffix("import -"))
-    else {
-        return failure;
-    };
-    let word = |word: OsString| match word == file {
-        true => "-".to_owned(),
-        false => quoted(&word.to_string_lossy()),
-    };
-    let words: Vec<String> = command.skip(1).map(word).collect();
-    failure.hint = Some(format!("{unpack}{}", words.join(" ")));
-    failure
-}
-
 #[cfg(test)]
 mod tests {
     use std::fs::File;
@@ -119,27 +94,6 @@ mod tests {
         std::fs::write(directory.path().join("other"), "one\n").unwrap();
         assert!(ensure_different_files(&file, &directory.path().join("other")).is_ok());
         assert!(ensure_different_files(&file, &directory.path().join("absent")).is_ok());
-    }
-
-    #[test]
-    fn the_hint_for_a_compressed_file_keeps_the_options() {
-        let command = [
-            "holdfast",
-            "import",
-            "--from",
-            "csv",
-            "a.gz",
-            "--map",
-            "email=E Mail",
-        ];
-        let failure = Error::invalid("compressed").hint("gunzip -c a.gz | holdfast import -");
-        let failure = add_user_options_to_hint(
-            failure,
-            Path::new("a.gz"),
-            command.into_iter().map(OsString::from),
-        );
-        let expected = "gunzip -c a.gz | holdfast import --from csv - --map 'email=E Mail'";
-        assert_eq!(failure.hint.as_deref(), Some(expected));
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn read(file: &Path) -> Result<Self, Error> {
-        let text = std::fs::read_to_string(file).map_err(|error| Error::io(file.display(), &error))?;
+        let text = holdfast_text::read_file(file).map_err(|error| Error::io(file.display(), &error))?;
         let mut settings =
             Self::parse(&text).map_err(|why| Error::invalid(format!("{}: {why}", file.display())))?;
         settings.mapping = file.with_file_name("").join(&settings.mapping);

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup::{
     AvailableState, BackupError, ClusterFamily, Generations, LaterErasures, Liveness, LogArchive, Place,
-    Provenance, RefusalKind, shell_quote, time_text,
+    Provenance, RefusalKind, time_text,
 };
 use holdfast_consensus::LogPosition;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Stages};
+use holdfast_text::shell_quote;
 use holdfast_types::Millis;
 use serde_json::{Value, json};
 

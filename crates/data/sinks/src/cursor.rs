@@ -50,10 +50,10 @@ impl CursorFile {
     /// The stored position. `None`: there is none yet.
     pub fn read(&self) -> Result<Option<Position>, Error> {
         let path = &self.path;
-        let text = match std::fs::read_to_string(path) {
+        let text = match holdfast_text::read_file(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            // The file is not UTF-8, so it is refused below as not a cursor file.
+            // The file is not text, so it is refused below as not a cursor file.
             Err(error) if error.kind() == io::ErrorKind::InvalidData => String::new(),
             Err(error) => return Err(Error::io(path.display(), &error)),
         };
@@ -61,8 +61,7 @@ impl CursorFile {
             Some((text, name)) => (text, Some(name.trim().to_owned())),
             None => (text.as_str(), None),
         };
-        // Some editors put a byte order mark in front.
-        match STANDARD.decode(text.trim_start_matches('\u{feff}').trim()) {
+        match STANDARD.decode(text.trim()) {
             Ok(cursor) if !cursor.is_empty() => Ok(Some(Position { cursor, snapshot })),
             _ => Err(Error::invalid(format!("{} is not a cursor file", path.display()))
                 .hint("name another file, or delete this one to begin again")),

@@ -1,7 +1,7 @@
 //! The text of a key file, which a key command prints as well.
 //!
 //! Each line has a version and 64 hexadecimal digits. Digits alone are version 1, and `#` begins a
-//! comment. Byte order marks, UTF-16, any line ends and any spaces are accepted. Error messages
+//! comment. Any Unicode encoding, any line ends and any spaces are accepted. Error messages
 //! give only a line's number, because even a malformed line may reveal most of a key.
 
 use std::collections::BTreeMap;
@@ -50,19 +50,11 @@ pub(crate) fn read_secret_file(path: &Path) -> Result<Zeroizing<Vec<u8>>, KeySou
     Ok(content)
 }
 
-/// Decodes UTF-8 or UTF-16, removes byte order marks, and converts line ends to `\n`.
+/// The text with `\n` as its line end, and without the byte order marks of concatenated files.
 pub(crate) fn decode_text(bytes: &[u8]) -> Zeroizing<String> {
-    let utf16 = |unit: fn([u8; 2]) -> u16| -> String {
-        let units = bytes.as_chunks().0.iter().map(|pair| unit(*pair));
-        char::decode_utf16(units)
-            .map(|one| one.unwrap_or('\u{fffd}'))
-            .collect()
-    };
-    let text = Zeroizing::new(match bytes {
-        [0xff, 0xfe, ..] | [_, 0, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, _, ..] => utf16(u16::from_be_bytes),
-        _ => String::from_utf8_lossy(bytes).into_owned(),
-    });
+    // A comment may be in any encoding. Elsewhere, the parser refuses the replacement character.
+    let decoded = Zeroizing::new(holdfast_text::stored::decode(bytes));
+    let text = Zeroizing::new(String::from_utf8_lossy(&decoded).into_owned());
     let mut plain = Zeroizing::new(String::with_capacity(text.len()));
     let mut before = ' ';
     for character in text.chars() {
@@ -126,7 +118,7 @@ mod tests {
         let (one, two) = ("ab".repeat(32), "cd".repeat(32));
         let text = format!("# Schlüssel\n1 {one}\n\n2 {two}\n");
         let marked = format!("\u{feff}{}", text.replace('\n', "\r\n"));
-        let files: [Vec<u8>; 10] = [
+        let files: [Vec<u8>; 13] = [
             text.clone().into(),
             text.trim_end().to_uppercase().into(),
             text.replace('\n', "\r").into(),
@@ -136,6 +128,13 @@ mod tests {
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            marked
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .chain(*b"\n")
+                .collect(),
+            format!("\u{feff}1 {one}\n\u{feff}2 {two}\n").into(),
             format!("2 {two} # new\n{one}\n2 {two}").into(),
         ];
         let expected = BTreeMap::from([(1, DataKey::from([0xab; 32])), (2, DataKey::from([0xcd; 32]))]);

@@ -191,7 +191,8 @@ pub(super) fn current_key(section: &BackupSection) -> Result<Option<Key>, Backup
 /// Reads a backup encryption key from a file.
 pub(super) fn read_key(path: &std::path::Path) -> Result<Key, BackupError> {
     let failed = |why: String| BackupError::Key(format!("{}: {why}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
+    let text = std::fs::read(path).and_then(|bytes| holdfast_text::stored::read(&bytes));
+    let text = text.map_err(|error| failed(error.to_string()))?;
     Key::parse(&text).map_err(|error| failed(error.to_string()))
 }
 

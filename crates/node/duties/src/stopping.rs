@@ -93,8 +93,8 @@ pub async fn archive_remaining_log(shard: &Arc<Shard>, backups: &Arc<Backups>, d
             archived_until = backups.archived_until().map(time_text),
             applied_until = time_text(shard.group.state().stamp.millis()),
             "the backup location may lack this node's last changes; before a restore, run `holdfast backup archive {} {}`",
-            holdfast_backup::shell_quote(location),
-            holdfast_backup::shell_quote(&config.node.data_dir.to_string_lossy()),
+            holdfast_text::shell_quote(location),
+            holdfast_text::shell_quote(&config.node.data_dir.to_string_lossy()),
         );
     };
     let mut storing = pin!(archive_before_deadline(shard, backups, location, deadline));

@@ -6,7 +6,6 @@
 //! long as the current CAs accept their client.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -76,7 +75,7 @@ struct PemFiles {
 impl PemFiles {
     fn read(section: &TlsSection) -> Result<Self, String> {
         let read = |setting: &str, path: &Path| {
-            fs::read_to_string(path)
+            holdfast_text::read_file(path)
                 .map_err(|error| format!("cannot read {setting} ({}): {error}", path.display()))
         };
         Ok(PemFiles {

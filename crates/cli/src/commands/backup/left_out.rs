@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_backup::{BackupError, time_text};
 use holdfast_restore::{Author, CREDENTIALS_OUTDATED_RESTRICTION, Change, Changes, Finding, Outcome, Part};
+use holdfast_text::shell_quote;
 use holdfast_types::{CredentialKind, Millis, Restriction};
 use serde::Serialize;
 use serde_json::json;
@@ -155,7 +156,7 @@ impl LeftOutChangesFile {
 /// restrictions, and only with its etag.
 fn reapply_command(finding: &Finding) -> Option<String> {
     let repair = finding.repair(Millis(0))?;
-    let name = single_quote(&format!(
+    let name = shell_quote(&format!(
         "realms/{}/accounts/{}",
         finding.realm.value.id, finding.account
     ));
@@ -163,14 +164,14 @@ fn reapply_command(finding: &Finding) -> Option<String> {
         true => format!(r#" --etag "$(holdfast account get {name} --output json | jq -r .account.etag)""#),
         false => String::new(),
     };
-    let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", single_quote(code));
+    let restrict = |code: &str| format!("holdfast account restrict {name} {}{etag}", shell_quote(code));
     if finding.awaits_purge && !(repair.revoked.is_empty() && repair.removed.is_empty()) {
         return Some(restrict(CREDENTIALS_OUTDATED_RESTRICTION));
     }
     if let Some(Part::Identifier(one)) = &finding.part {
         let (kind, issuer) = (one.canonical.kind.name().to_lowercase(), &one.canonical.issuer);
         let colon = if issuer.is_empty() { "" } else { ":" };
-        let identifier = single_quote(&format!("{kind}{colon}{issuer}={}", one.value));
+        let identifier = shell_quote(&format!("{kind}{colon}{issuer}={}", one.value));
         return Some(format!(
             "holdfast account identifiers {name} --remove {identifier}"
         ));
@@ -179,8 +180,8 @@ fn reapply_command(finding: &Finding) -> Option<String> {
         let until = one
             .expire_time
             .map(|time| format!(" --until {}", time_text(time)));
-        let case = (!one.case_reference.is_empty())
-            .then(|| format!(" --case={}", single_quote(&one.case_reference)));
+        let case =
+            (!one.case_reference.is_empty()).then(|| format!(" --case={}", shell_quote(&one.case_reference)));
         until
             .into_iter()
             .chain(case)
@@ -191,10 +192,4 @@ fn reapply_command(finding: &Finding) -> Option<String> {
         .iter()
         .map(|id| format!("holdfast credential revoke {name} {id}"));
     Some(Vec::from_iter(repair.restrictions.iter().map(with_terms).chain(revocations)).join(" && "))
-}
-
-/// Quotes one argument for a shell. Account IDs and case references come from API clients, so they
-/// can contain any character.
-fn single_quote(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
 }

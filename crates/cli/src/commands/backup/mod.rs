@@ -23,13 +23,14 @@ use std::sync::Arc;
 
 use clap::{Args, Subcommand};
 use holdfast_backup::{
-    BackupError, BackupQuery, Fault, Key, Keys, Manifest, Place, RefusalKind, RetryPolicy, shell_quote,
+    BackupError, BackupQuery, Fault, Key, Keys, Manifest, Place, RefusalKind, RetryPolicy,
 };
 use holdfast_consensus::{NewCluster, ReplayError, RestoreError};
 use holdfast_formats::text;
 use holdfast_node::Config;
 use holdfast_storage::engine::{Engine, EngineError, is_disk_full_message};
 use holdfast_storage_rocksdb::{OpenOptions, RocksEngine};
+use holdfast_text::shell_quote;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -139,7 +140,8 @@ fn warn_if_state_unverified(is_proven: bool) {
 
 /// Reads a backup encryption key from a file.
 fn read_key(path: &Path) -> Result<Key, Failure> {
-    Key::parse(&text::read(path)?).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+    Key::parse(&text::read_stored(path)?)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
 /// The default retry policy, which tells the user about each retry that delays the command.

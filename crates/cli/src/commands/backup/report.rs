@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use holdfast_backup::{Provenance, shell_quote, time_text};
+use holdfast_backup::{Provenance, time_text};
 use holdfast_restore::{
     Change, Changes, EndedSessions, ErasureReport, LogArchiveCompleteness, Outcome, ReappliedErasures, Report,
 };
+use holdfast_text::shell_quote;
 use holdfast_types::{Millis, counted};
 use serde_json::{Value, json};
 

@@ -75,7 +75,7 @@ impl CertificateAuthority {
 }
 
 fn read_ca_file(path: &Path) -> Result<String, Failure> {
-    text::read(path).map_err(|error| {
+    text::read_stored(path).map_err(|error| {
         let failure = Failure::from(error);
         if path.exists() {
             return failure;

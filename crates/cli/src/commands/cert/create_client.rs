@@ -1,9 +1,10 @@
 //! `holdfast cert create-client`
 
 use clap::Args;
+use holdfast_text::shell_quote;
 use rcgen::ExtendedKeyUsagePurpose;
 
-use super::{DEFAULT_PEER_DNS_NAME, SigningArgs, is_dns_name, leaf_cert_params, shell_quote};
+use super::{DEFAULT_PEER_DNS_NAME, SigningArgs, is_dns_name, leaf_cert_params};
 use crate::terminal::exit::Failure;
 use crate::terminal::output::{self, Format};
 
@@ -44,9 +45,9 @@ pub(super) fn run(create: &CreateClient, format: Format) -> Result<(), Failure> 
              export HOLDFAST_TLS_KEY={}",
             issued.expires,
             issued.serial,
-            shell_quote(&issued.ca),
-            shell_quote(&issued.files.certificate),
-            shell_quote(&issued.files.key)
+            shell_quote(&issued.ca.to_string_lossy()),
+            shell_quote(&issued.files.certificate.to_string_lossy()),
+            shell_quote(&issued.files.key.to_string_lossy())
         )
     })
     .map_err(|failure| failure.after_successful_change("the certificate was created"))

@@ -198,11 +198,6 @@ fn toml_quote(path: &Path) -> String {
     json!(path.to_string_lossy()).to_string()
 }
 
-/// Quotes a path for a shell.
-fn shell_quote(path: &Path) -> String {
-    format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,6 +234,5 @@ mod tests {
     fn paths_are_quoted() {
         let path = Path::new("/etc/it's \"here\"");
         assert_eq!(toml_quote(path), r#""/etc/it's \"here\"""#);
-        assert_eq!(shell_quote(path), r#"'/etc/it'\''s "here"'"#);
     }
 }

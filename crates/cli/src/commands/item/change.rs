@@ -192,14 +192,8 @@ fn read_value_file(path: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn read_json_file(path: &Path) -> Result<String, Failure> {
-    let text = String::from_utf8(read_value_file(path)?);
-    let text = text.map_err(|_| {
-        Failure::usage(format!(
-            "{}: is not UTF-8; save it in that encoding",
-            path.display()
-        ))
-    })?;
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    holdfast_text::read(&*read_value_file(path)?)
+        .map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
 }
 
 /// Delete an item, or all items of an account or the realm in a collection.

@@ -1,7 +1,7 @@
 //! `holdfast item export` and `holdfast item import`
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, BufWriter, Read, Write};
+use std::io::{BufRead, BufWriter, Read, Write};
 use std::path::PathBuf;
 
 use clap::Args;
@@ -11,6 +11,7 @@ use holdfast_formats::files::beside;
 use holdfast_formats::json::ItemJson;
 use holdfast_import::rejects::{Rejects, ensure_safe_to_overwrite};
 use holdfast_import::source::{ensure_different_files, is_special_file};
+use holdfast_text::{DecodeError, Reader};
 use holdfast_wire::status::code_name;
 use serde_json::json;
 use tonic::Code;
@@ -116,12 +117,13 @@ enum LineOutcome {
 impl Import {
     pub(super) async fn run(&self, global: &Global) -> Result<(), Failure> {
         let client = &global.client()?;
-        let file = open_input(&self.file).map_err(|error| Failure::io(self.file.display(), &error))?;
-        let mut file = BufReader::new(file);
+        let file = open_input(&self.file).and_then(|file| Reader::new(file, None));
+        let mut file = file.map_err(|error| self.unreadable(&error))?;
         let mut rejects = self.open_rejects()?;
         let journal = self.open_journal(client, global).await?;
         let unnoted = |error| Failure::io("the journal", &error);
-        let lines = (1_u64..).map_while(|number| Some((number, self.next_line(&mut file).transpose()?)));
+        let lines =
+            (1_u64..).map_while(|number| Some((number, self.next_line(&mut file, number).transpose()?)));
         let lines = lines.filter(|(_, line)| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
         let stored = stream::iter(lines).map(async |(number, line)| {
             let fate = async {
@@ -237,18 +239,26 @@ impl Import {
         }
     }
 
-    fn next_line(&self, file: &mut impl BufRead) -> Result<Option<String>, Failure> {
-        let wrong = |why: &str| Failure::usage(format!("{}: {why}", self.file.display()));
+    fn unreadable(&self, error: &std::io::Error) -> Failure {
+        match DecodeError::of(error) {
+            Some(_) => Failure::usage(format!("{}: {error}", self.file.display())),
+            None => Failure::io(self.file.display(), error),
+        }
+    }
+
+    fn next_line(&self, file: &mut impl BufRead, number: u64) -> Result<Option<String>, Failure> {
         let mut bytes = Vec::new();
         let read = file.take(LINE_BYTES_MAX).read_until(b'\n', &mut bytes);
-        match read.map_err(|error| Failure::io(self.file.display(), &error))? as u64 {
+        match read.map_err(|error| self.unreadable(&error))? as u64 {
             0 => Ok(None),
-            LINE_BYTES_MAX => Err(wrong(
-                "a line has more than 2 MiB; each item needs a line of its own",
-            )),
+            LINE_BYTES_MAX => Err(Failure::usage(format!(
+                "{}: a line has more than 2 MiB; each item needs a line of its own",
+                self.file.display()
+            ))),
             _ => match String::from_utf8(bytes) {
+                // Concatenated files have byte order marks in the middle.
                 Ok(line) if !line.contains('\0') => Ok(Some(line.trim_start_matches('\u{feff}').to_owned())),
-                _ => Err(wrong("is not UTF-8; unpack it, or save it in that encoding")),
+                _ => Err(self.unreadable(&DecodeError::Malformed(number).into())),
             },
         }
     }

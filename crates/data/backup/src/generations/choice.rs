@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 
 use holdfast_consensus::PointInTime;
+use holdfast_text::shell_quote;
 
 use super::{Generations, Provenance};
-use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, shell_quote, time_text};
+use crate::{BackupError, LogArchive, Manifest, Place, RefusalKind, time_text};
 
 /// The operator's choice of the state to restore: backup, cluster and point in time.
 #[derive(Debug, Clone, Default)]

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_markers::reached;
+use holdfast_text::shell_quote;
 use holdfast_types::Millis;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,7 @@ use super::liveness::POLL_INTERVAL;
 use super::{
     DIRECTORY_PREFIX, FenceMarker, GenerationFiles, Generations, Liveness, Provenance, file, revision,
 };
-use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, shell_quote, time_text};
+use crate::{BackupError, Keys, Ledger, LogArchive, Place, RefusalKind, time_text};
 
 const NO_FENCE_HINT: &str = "--no-fence --reason TEXT goes on without the fence; then make sure yourself that the old \
                         cluster never runs again, and never restore from its backup location";

@@ -16,7 +16,6 @@ use super::meaning::FieldMeaning;
 use super::{guess, names};
 use crate::binary;
 use crate::table::{Column, cell};
-use crate::text::quoted;
 
 /// Maximum number of field names whose classification is cached.
 const CACHED_NAMES_MAX: usize = 4_096;
@@ -419,7 +418,10 @@ impl AmbiguousField {
 }
 
 fn format_map_option(meaning: &str, field: &str) -> String {
-    format!("--map {}", quoted(&format!("{meaning}={field}")))
+    format!(
+        "--map {}",
+        holdfast_text::shell_quote(&format!("{meaning}={field}"))
+    )
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
 
+use holdfast_text::{DecodeError, UTF_8};
+
 use self::items::OpenJsonContainer;
 use self::parser::RecordContent;
 pub use self::parser::{Parser, UnparsedRecord};
@@ -18,9 +20,9 @@ use crate::providers::{
     self, ColumnMeanings, ExtraRecordData, JsonLayout, JsonPaths, MAPPED_COLUMNS_MAX, Mapping, MappingStats,
     Origin, Service, TableLayout, USERS_IN_OPTION_HINT,
 };
-use crate::text::encoding::{NamedEncoding, TextReader};
+use crate::text::encoding::{Content, NamedEncoding, TextReader, refusal};
 use crate::text::split::{CsvRowSplitter, LineCounter, LineSplitter, RecordBytes, read_record};
-use crate::text::{RECORD_BYTES_MAX, check, open};
+use crate::text::{RECORD_BYTES_MAX, open};
 
 /// One record of the input: its text and position, and the account that was parsed from it.
 #[derive(Debug, PartialEq)]
@@ -59,7 +61,7 @@ pub struct Records {
 
 impl Records {
     /// Opens a file (`-`: standard input) and detects its format, for which it waits for the first
-    /// line. `encoding` is used only if the text does not indicate its own.
+    /// line. `encoding` applies if the text has no byte order mark.
     pub(crate) fn open(path: &Path, encoding: Option<NamedEncoding>) -> Result<Self, Error> {
         Self::open_with_origin(path, encoding, Origin::Holdfast)
     }
@@ -174,7 +176,7 @@ impl Records {
     /// Checks the header of a table, and refuses a text in no known format.
     fn read_header(&mut self) -> Result<(), Error> {
         let is_blank = self.text.buffered().iter().all(u8::is_ascii_whitespace);
-        let (above, table) = match &self.parser.form {
+        let above = match &self.parser.form {
             TextFormat::Unknown if matches!(self.parser.origin, Origin::Json(_)) => {
                 return Err(Error::invalid(format!("{} contains no JSON", self.name))
                     .hint("for a table, use --from csv"));
@@ -206,11 +208,19 @@ impl Records {
                 return Err(Error::invalid(what).hint("remove that text, even if it is only a comment"));
             }
             TextFormat::Lines | TextFormat::Items => return Ok(()),
-            TextFormat::Table(above, table) => (*above, table),
+            TextFormat::Table(above, _) => *above,
         };
         self.lines.count_returns = true;
         self.lines.advance(&self.text.buffered()[..above]);
         self.text.consume(above);
+        self.read_column_names()
+    }
+
+    /// Consumes and checks the header of a table, if it has one.
+    fn read_column_names(&mut self) -> Result<(), Error> {
+        let TextFormat::Table(_, table) = &self.parser.form else {
+            return Ok(());
+        };
         let line = self.lines.line_number();
         if table.has_header() {
             let row = read_record(
@@ -228,11 +238,17 @@ impl Records {
                 return Err(Error::invalid(what)
                     .hint("add the missing quotation mark, or remove the line ends from the names"));
             }
-            if row.is_some_and(|row| row.text.is_none()) {
-                return Err(Error::invalid(format!(
-                    "{}, line {line}: the column names have more than {RECORD_BYTES_MAX} bytes",
-                    self.name
-                )));
+            match row.map(|row| row.text) {
+                Some(None) => {
+                    return Err(Error::invalid(format!(
+                        "{}, line {line}: the column names have more than {RECORD_BYTES_MAX} bytes",
+                        self.name
+                    )));
+                }
+                Some(Some(names)) if std::str::from_utf8(&names).is_err() => {
+                    return Err(refusal(&self.name, DecodeError::Malformed(line)));
+                }
+                _ => {}
             }
         }
         match table {
@@ -280,15 +296,23 @@ impl Records {
     /// - If no encoding is named, a table must be UTF-8. Otherwise only its rows in plain ASCII
     ///   would be imported, and a second attempt with the right encoding would reject these as
     ///   existing accounts.
-    pub fn check_encoding(&self, path: &Path) -> Result<(), Error> {
-        let is_named = self.text.is_encoding_from_option();
-        let is_guessed = matches!(self.parser.form, TextFormat::Table(..)) && self.text.is_assumed_utf8();
-        if !is_named && !is_guessed {
+    pub fn check_encoding(&self, path: &Path, named: Option<NamedEncoding>) -> Result<(), Error> {
+        let is_table = matches!(self.parser.form, TextFormat::Table(..));
+        let may_be_wrong = named.map_or(is_table, |named| named != UTF_8 && named.is_ascii_compatible());
+        if self.text.has_mark() || !may_be_wrong {
             return Ok(());
         }
         let (name, input) = open(path)?;
-        let text = TextReader::open(name.clone(), input, None)?;
-        check::check_encoding(&name, text, is_named)
+        match (TextReader::open(name.clone(), input, None)?.scan()?, named) {
+            (Content::Malformed(line), None) => Err(refusal(&name, DecodeError::Malformed(line))),
+            (Content::BeyondAscii, Some(_)) => {
+                let what = format!("{name} is UTF-8, but --encoding names another encoding");
+                Err(Error::invalid(what).hint(
+                    "omit --encoding. If the file is not UTF-8 after all, convert it first, for example with iconv",
+                ))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Whether the text is a table whose columns are fields of accounts. A table that another

@@ -1,18 +1,15 @@
 //! Text from a file or from standard input.
 //!
-//! The text may have any Unicode encoding, or another one if that is [named](NamedEncoding). It is
-//! converted to UTF-8 piece by piece, and split into records. So a file of any size needs only a
-//! few megabytes, even if it is a single line.
+//! `holdfast-text` decodes it piece by piece, and `split` finds its records. So a file of any size
+//! needs only a few megabytes, even if it is a single line.
 
-pub(crate) mod check;
 pub(crate) mod encoding;
 pub(crate) mod split;
 
 use std::fs::File;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::Path;
 
-use self::encoding::TextReader;
 use crate::Error;
 use crate::files::is_stdin;
 
@@ -27,33 +24,31 @@ const STDIN_NAME: &str = "standard input";
 /// Opens a file or standard input. Also returns its name for messages.
 pub fn open(path: &Path) -> Result<(String, Box<dyn Read + Send>), Error> {
     if is_stdin(path) {
-        return Ok((STDIN_NAME.to_owned(), Box::new(std::io::stdin())));
+        return Ok((STDIN_NAME.to_owned(), Box::new(io::stdin())));
     }
     let name = path.display().to_string();
     let file = File::open(path).map_err(|error| Error::io(&name, &error))?;
     Ok((name, Box::new(file)))
 }
 
-/// Reads a small text file named by an option, such as a certificate, in any Unicode encoding.
+/// Reads a small text file named by an option.
 pub fn read(path: &Path) -> Result<String, Error> {
-    let (name, input) = open(path)?;
-    let mut text = TextReader::open(name.clone(), input, None)?;
-    while !text.ended() {
-        if text.buffered().len() > RECORD_BYTES_MAX {
-            return Err(Error::invalid(format!(
-                "{name} is larger than {RECORD_BYTES_MAX} bytes"
-            )));
-        }
-        text.read_more()?;
-    }
-    String::from_utf8(text.buffered().to_vec()).map_err(|_| Error::invalid(format!("{name} is not UTF-8")))
+    read_with(path, |bytes| holdfast_text::read(bytes))
 }
 
-/// Quotes the text as a single shell argument.
-pub fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,@+".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+/// Like [`read`], for a key file or a mapping file. See [`holdfast_text::stored`].
+pub fn read_stored(path: &Path) -> Result<String, Error> {
+    read_with(path, holdfast_text::stored::read)
+}
+
+fn read_with(path: &Path, decode: fn(&[u8]) -> io::Result<String>) -> Result<String, Error> {
+    let (name, input) = open(path)?;
+    let mut bytes = Vec::new();
+    let read = input.take(RECORD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
+    if read.map_err(|error| Error::io(&name, &error))? > RECORD_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "{name} is larger than {RECORD_BYTES_MAX} bytes"
+        )));
     }
+    decode(&bytes).map_err(|error| Error::invalid(format!("{name}: {error}")))
 }

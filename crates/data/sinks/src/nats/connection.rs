@@ -37,7 +37,7 @@ pub(super) fn connect_options(
         (None, None) => options,
     };
     if let Some(file) = address.take_option("creds")? {
-        let text = std::fs::read_to_string(&file).map_err(|error| Error::io(&file, &error))?;
+        let text = holdfast_text::read_file(&file).map_err(|error| Error::io(&file, &error))?;
         options = options
             .credentials(&text)
             .map_err(|_| Error::invalid(format!("{file} is not a credentials file of NATS")))?;

@@ -126,8 +126,8 @@ async fn run_blocking<T: Send + 'static>(
 
 fn read_text(file: &Path) -> Result<String, String> {
     let text =
-        std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
+        holdfast_text::read_file(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+    Ok(text.trim().to_owned())
 }
 
 fn root_cause(error: &(dyn Error + 'static)) -> String {

@@ -18,7 +18,6 @@ use crate::providers::password::{self, HashError, HashParts};
 use crate::providers::suspect::{AmbiguousField, SuspectedContent};
 use crate::providers::{guess, login_block, names};
 use crate::table::cell;
-use crate::text::quoted;
 
 /// The code of the restriction for an account whose second factor could not be imported.
 const SECOND_FACTOR_LOST_CODE: &str = "second_factor_lost";
@@ -333,7 +332,7 @@ impl AccountDraft {
             true => "was the user's only second factor",
             false => "shows that the user has a second factor, but the file lacks its secret",
         };
-        let ignore = quoted(&format!("ignore={field}"));
+        let ignore = holdfast_text::shell_quote(&format!("ignore={field}"));
         let price = match self.factors.is_lost {
             true => ". That also leaves out this field of all other users, even if it could be stored",
             false => "",

@@ -30,13 +30,13 @@ struct File {
 impl Mapping {
     /// Reads a mapping file in any Unicode encoding. The mapping guesses nothing.
     pub fn load(path: &Path) -> Result<Self, Error> {
-        Self::parse(&path.display().to_string(), &text::read(path)?)
+        Self::parse(&path.display().to_string(), &text::read_stored(path)?)
     }
 
     /// Like [`Mapping::load`], for the text of the file `name`.
     pub fn parse(name: &str, text: &str) -> Result<Self, Error> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let text = text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}');
+        let text = text.trim_end_matches('\u{1a}');
         let wrong = |at: usize, why: &str| {
             let line = text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
             Error::invalid(format!("{name}, line {line}: {why}"))

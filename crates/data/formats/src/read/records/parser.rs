@@ -120,11 +120,11 @@ impl Parser {
         let start = bytes.iter().position(is_content).unwrap_or(bytes.len());
         let end = bytes.iter().rposition(is_content).map_or(start, |last| last + 1);
         let bytes = &bytes[start..end];
-        // Remove the byte order mark of a file, also in the middle of concatenated files.
+        // Concatenated files have byte order marks in the middle.
         let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
         let Ok(text) = std::str::from_utf8(bytes) else {
             let why =
-                "not valid UTF-8; if the file has another encoding, name it, as in --encoding windows-1252";
+                "has bytes that do not fit the encoding; name the right one, as in --encoding windows-1252";
             return Some(record(bytes, Err(why.to_owned())));
         };
         // Some old editors end files with Ctrl-Z.

@@ -161,6 +161,67 @@ fn a_record_that_is_too_long_is_skipped() {
 }
 
 #[test]
+fn utf16_without_a_mark_needs_the_option() {
+    for text in [
+        "id,display_name\r\na,Zoë\r\n",
+        "{\"id\":\"a\",\"display_name\":\"Zoë\"}\n",
+    ] {
+        let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let hint = open_records(&bytes, Origin::Holdfast)
+            .err()
+            .unwrap()
+            .hint
+            .unwrap();
+        assert!(hint.contains("--encoding utf-16le"), "{hint}");
+        let (input, named) = (
+            std::io::Cursor::new(bytes),
+            crate::text::encoding("utf-16le").ok(),
+        );
+        let mut found =
+            Records::from_reader("f".to_owned(), Box::new(input), named, Origin::Holdfast).unwrap();
+        let account = found.next_record().unwrap().unwrap().account.unwrap();
+        assert_eq!(account.display_name, "Zoë");
+    }
+}
+
+/// Unlike a file, a stream is not checked in advance.
+#[test]
+fn a_column_name_that_does_not_fit_the_encoding_is_refused() {
+    let table = b"Users\nid,email,Stra\xdfe\na,a@example.org,x\n";
+    let error = open_records(table, Origin::Table(Arc::default())).err().unwrap();
+    assert_eq!(error.message, "f: line 2 has bytes that do not fit the encoding");
+    assert!(error.hint.unwrap().contains("--encoding"));
+}
+
+#[test]
+fn a_file_must_have_the_encoding_in_which_it_is_read() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let (utf8, latin1) = (
+        "id,display_name\na,Müller\n".as_bytes(),
+        &b"id,display_name\na,M\xfcller\n"[..],
+    );
+    for (content, label, words) in [
+        (utf8, "windows-1252", Some("omit --encoding")),
+        (latin1, "", Some("name the file's encoding")),
+        (utf8, "", None),
+        (latin1, "windows-1252", None),
+        (latin1, "utf-8", None),
+        (b"id,display_name\na,Mueller\n", "windows-1252", None),
+        (&[b"\xef\xbb\xbf", utf8].concat(), "windows-1252", None),
+        (b"i\0d\0\n\0a\0", "utf-16le", None),
+    ] {
+        std::fs::write(&file, content).unwrap();
+        let named = crate::text::encoding(label).ok();
+        let checked = Records::open(file.path(), named)
+            .unwrap()
+            .check_encoding(file.path(), named);
+        let hint = checked.err().and_then(|error| error.hint);
+        assert_eq!(hint.is_some(), words.is_some(), "{content:x?}, {label}");
+        assert!(hint.unwrap_or_default().contains(words.unwrap_or_default()));
+    }
+}
+
+#[test]
 fn invalid_utf8_leads_to_a_hint_about_the_encoding() {
     let found = records(b"{\"id\":\"a\"}\n{\"display_name\":\"Zo\xeb\"}\n");
     assert!(found[1].account.as_ref().unwrap_err().contains("--encoding"));
