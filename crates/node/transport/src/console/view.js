@@ -281,8 +281,7 @@ export function queues(overview) {
   /** @type {Message[]} */
   const all = responding.flatMap((node) => node.load.queues ?? []);
   const rows = [...new Set(all.map((one) => one.queue))].map((name) => [
-    // A node of an earlier release sends no description.
-    wrapped(all.find((one) => one.queue === name && one.description)?.description ?? name),
+    wrapped(all.find((one) => one.queue === name)?.description),
     ...responding.map((node) => {
       const queue = node.load.queues.find((/** @type {Message} */ one) => one.queue === name) ?? {};
       const limit = Number(queue.limit ?? 0);
