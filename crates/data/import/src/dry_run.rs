@@ -417,6 +417,28 @@ mod tests {
         assert_eq!(fields, ["credentials[1].password_hash.hash", "credentials[1]"]);
     }
 
+    /// The rules have not always refused this. A dry run must apply today's.
+    #[test]
+    fn a_passkey_belongs_to_one_account() {
+        let mut cluster = cluster(v1::ImportMode::Create);
+        let passkey = v1::Credential {
+            value: Some(v1::credential::Value::Passkey(v1::Passkey {
+                raw_id: "laptop".into(),
+                public_key: vec![0xa5].into(),
+                ..v1::Passkey::default()
+            })),
+            ..v1::Credential::default()
+        };
+        let reasons = [(1, "ann"), (2, "ben")].map(|(index, name)| {
+            let item = v1::ImportItem {
+                credentials: vec![passkey.clone()],
+                ..item(index, name, v1::IdentifierKind::Username, name)
+            };
+            cluster.import_item(item).reason()
+        });
+        assert_eq!(reasons, [v1::Reason::Unspecified, v1::Reason::CredentialExists]);
+    }
+
     #[test]
     fn a_patch_updates_accounts_that_the_cluster_is_supposed_to_have() {
         let mut cluster = cluster(v1::ImportMode::Patch);
