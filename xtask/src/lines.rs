@@ -21,7 +21,7 @@ const SERVER: [&str; 13] = [
     "protocol/wire",
     "storage",
     "storage-rocksdb",
-    "testing/markers",
+    "markers",
 ];
 
 pub(crate) fn run() -> Result<(), Failure> {

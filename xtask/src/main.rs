@@ -15,7 +15,7 @@ mod local;
 mod metrics;
 mod month;
 // The load generator has the same people. See `random` for why this is no dependency.
-#[path = "../../crates/testing/bench/src/names.rs"]
+#[path = "../../crates/bench/src/names.rs"]
 mod names;
 mod openapi;
 mod package;

@@ -18,7 +18,7 @@ const MACROS: [(&str, bool); 4] = [
 /// All source files of the crates, except `markers` and `sim`, which mention the macros without
 /// marking anything.
 fn source_files() -> Vec<PathBuf> {
-    let mut waiting = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")];
+    let mut waiting = vec![Path::new(env!("CARGO_MANIFEST_DIR")).join("..")];
     let mut files = Vec::new();
     while let Some(directory) = waiting.pop() {
         for entry in fs::read_dir(directory).unwrap() {
