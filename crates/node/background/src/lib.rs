@@ -48,7 +48,8 @@ type TaskSpec = (&'static str, RunsOn, Duration, fn() -> Throttle, TaskRoundFn);
 const TASKS_BELOW_FLOOR: &[TaskSpec] = &[
     ("default_realm", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |_, task| bootstrap::create_default_realm(&task.writer).boxed()),
-    ("upgrade_floor", Leader, URGENT_TASK_INTERVAL, Throttle::deferrable,
+    // `Leader` would wait for a trusted clock, which the raise does not need.
+    ("upgrade_floor", EveryNode, URGENT_TASK_INTERVAL, Throttle::deferrable,
         |parts, _| floor::raise_if_safe(&parts.members).boxed()),
 ];
 

@@ -16,7 +16,7 @@ use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
-use holdfast_node_write::feature_level;
+use holdfast_node_write::{feature_level, proposal};
 use holdfast_types::{LEVEL_MIN, NodeId};
 use holdfast_wire::v1;
 
@@ -39,10 +39,10 @@ enum Release {
     Unknown,
 }
 
-/// Raises the cluster to the floor if that is safe. The leader calls this periodically.
+/// Raises the cluster to the floor if this node leads, and that is safe.
 pub async fn raise_if_safe(members: &Members) -> Result<(), Failure> {
     let shard = &members.shard;
-    if !shard.awaits_raise() {
+    if !shard.awaits_raise() || proposal::ready_term(shard).is_err() {
         return Ok(());
     }
     let deadline = Deadline::after(ATTEMPT_TIMEOUT);

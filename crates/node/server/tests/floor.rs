@@ -72,6 +72,20 @@ async fn the_raise_does_not_confirm_a_jump_of_the_clocks() {
     .await;
 }
 
+/// No member could take over from a leader with a wrong clock, because all are below the floor.
+#[tokio::test(start_paused = true)]
+async fn wrong_clocks_do_not_block_the_raise() {
+    let mut cluster = stopped_at_level(OLD_LEVEL).await;
+    for id in 1..=3 {
+        cluster.clocks[&id].set_error_ms(id as i64 * 20_000);
+        cluster.start(id).await;
+    }
+    eventually("all nodes are at the floor", || async {
+        (1..=3).all(|id| level(&cluster, id) == LEVEL_MIN)
+    })
+    .await;
+}
+
 /// Answers as a member of an old release does. It takes no part in Raft, so it says that it drains.
 struct OlderMember;
 

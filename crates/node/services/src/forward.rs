@@ -152,7 +152,9 @@ fn build_report(observer: &Observer, sender: NodeId, request: &ReportRequest) ->
             .map(|alarm| alarm.message)
             .collect(),
         disk_nearly_full: observer.node.disk.nearly_full(),
-        draining: observer.node.lifecycle.phase() >= Phase::Draining,
+        // All old releases know this flag. So they neither hand over to a node below the floor, nor
+        // count on it to serve.
+        draining: observer.node.lifecycle.phase() >= Phase::Draining || observer.shard.awaits_raise(),
         sender_id_used: roster::is_node_id_used(&observer.shard, sender),
         joined: joining::has_joined(&observer.shard),
         directory: observer.shard.group.directory().to_vec().into(),
