@@ -68,13 +68,17 @@ pub(crate) async fn send_update(
     if paths.iter().any(|path| path == "config.collections") {
         paths.push("config.collections.evict_oldest".to_owned());
     }
-    client.update_realm(request, options).await.map_err(|error| {
-        let mut fields = error.violations.iter().map(|wrong| &wrong.field);
-        match fields.any(|field| field.starts_with("update_mask.paths")) {
-            true => ClientError::server_too_old("a rule is unknown to the cluster"),
-            false => error,
-        }
-    })
+    let response = client.update_realm(request, options).await;
+    response.map_err(explain_unknown_rule)
+}
+
+/// The commands choose the paths of an update themselves, so only an old server refuses one.
+fn explain_unknown_rule(error: ClientError) -> ClientError {
+    let mut fields = error.violations.iter().map(|wrong| &wrong.field);
+    match fields.any(|field| field.starts_with("update_mask.paths")) {
+        true => ClientError::server_too_old("a rule is unknown to the cluster"),
+        false => error,
+    }
 }
 
 /// Reads the realm, changes one of its rules, and returns the result. It retries after a concurrent
@@ -103,5 +107,25 @@ pub(crate) async fn change_rules(
             Err(error) if error.reason == "ETAG_MISMATCH" && attempt < UPDATE_ATTEMPTS_MAX => attempt += 1,
             response => return Ok(response?.realm.unwrap_or_default()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_client::Outcome;
+    use holdfast_types::FieldViolation;
+
+    use super::*;
+
+    #[test]
+    fn only_a_refused_path_means_an_old_server() {
+        let blames_server = |field| {
+            let mut error = ClientError::local(tonic::Code::InvalidArgument, "scripted", Outcome::NotApplied);
+            error.violations = vec![FieldViolation::new(field, "scripted")];
+            let said = explain_unknown_rule(error).to_string();
+            said.ends_with("upgrade the servers first")
+        };
+        assert!(blames_server("update_mask.paths[1]"));
+        assert!(!blames_server("realm.config.collections"));
     }
 }

@@ -162,7 +162,7 @@ pub(super) async fn run(update: &Update, global: &Global) -> Result<(), Failure>
         context: update.why.request_context(),
         validate_only: update.validate_only,
     };
-    let response = client.update_realm(request, &global.call_options()).await?;
+    let response = super::send_update(&client, request, &global.call_options()).await?;
     show::print_realm(
         global,
         response.realm,
