@@ -1,15 +1,5 @@
 //! What the log entries after the restored state have done to each account. The history is kept in
-//! a temporary store, so memory use does not grow with the log.
-//!
-//! | family | content |
-//! |---|---|
-//! | meta, account, credential | the last version of a row; empty if it was deleted |
-//! | change | the [`Step`]s of an account |
-//! | claim | the accounts that were created later |
-//! | activity | the [`AccountNotes`] of an account |
-//! | search | the claims of all identifiers that an account has had |
-//! | audit | the restrictions with which successors began |
-//! | due | only for a plan: the ledger entries about an account |
+//! the [`Tables`] of a temporary store, so memory use does not grow with the log.
 //!
 //! The rows of a purge are not recorded, because an account whose purge is spared must keep its
 //! ban.
@@ -22,21 +12,20 @@ mod recording;
 mod restrictions;
 mod steps;
 mod stored_start;
+mod tables;
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use bytes::Bytes;
 use holdfast_accounts::{Kind, Versioned, View as _, kind};
 use holdfast_backup::BackupError;
 use holdfast_keys::{Keyring, RootKeys};
-use holdfast_storage::engine::{Batch, Engine, EngineError, View};
+use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::keys::{self, WrappedKey};
-use holdfast_storage::schema::{self, RowView, account, realm};
+use holdfast_storage::schema::{self, RowView, realm};
 use holdfast_types::{
-    Account, AccountId, Credential, CredentialValue, Family, Millis, Realm, RealmNumber, Restriction,
+    Account, AccountId, Credential, CredentialValue, Millis, Realm, RealmNumber, Restriction,
 };
 use serde::{Deserialize, Serialize};
 
@@ -45,17 +34,11 @@ use self::identifiers::ClaimRowKey;
 pub(crate) use self::identifiers::claim_key;
 pub(crate) use self::merge_group::MergeGroup;
 pub(crate) use self::steps::{Action, Step};
-use crate::support::damaged_row_error;
+pub use self::tables::ScratchStore;
+use self::tables::Tables;
+pub(crate) use self::tables::{AccountRowKey, LedgerEvent};
 
 pub(crate) type SharedRealm = Arc<Versioned<Realm>>;
-
-/// An empty temporary store.
-pub struct ScratchStore {
-    /// The store.
-    pub engine: Arc<dyn Engine>,
-    /// Removes the store's files when it is dropped. It must be dropped after the store.
-    pub guard: Box<dyn Any + Send>,
-}
 
 /// Who has made a change, and when.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -94,7 +77,7 @@ pub(crate) struct RestorePoint {
 }
 
 pub(crate) struct AccountHistory {
-    scratch: ScratchStore,
+    pub(crate) tables: Tables,
     /// The restored state, which the log entries follow. When only a plan is written, it has only
     /// the meta column family.
     restored: Arc<dyn View>,
@@ -137,7 +120,7 @@ impl AccountHistory {
         let realms = realm::all(&*restored).map(|one| one.map(|one| (one.value.number, Arc::new(one))));
         let mut history = AccountHistory {
             realms: realms.collect::<Result<_, _>>()?,
-            scratch,
+            tables: Tables::new(scratch),
             since,
             restored: restored.clone(),
             root,
@@ -182,21 +165,6 @@ impl AccountHistory {
         self.key_error.as_deref().unwrap_or(otherwise)
     }
 
-    /// A view of the temporary store, which has the rows written after the restored state.
-    pub(crate) fn view(&self) -> Arc<dyn View> {
-        self.scratch.engine.view().into()
-    }
-
-    /// The view that holds the latest version of a row: the temporary store, or else the restored
-    /// state. `None`: the row was deleted.
-    fn view_with_latest_row(&self, family: Family, key: &[u8]) -> Result<Option<Arc<dyn View>>, EngineError> {
-        let later = self.view();
-        Ok(match later.get(family, key)? {
-            Some(value) => (!value.is_empty()).then_some(later),
-            None => Some(self.restored.clone()),
-        })
-    }
-
     /// A row of an account in `view`, or its last version if `view` is `None`.
     fn read_row<K: Kind<Key = AccountId>>(
         &self,
@@ -207,7 +175,7 @@ impl AccountHistory {
         let (family, key) = schema::key(&realm.value, &K::key(id.clone()));
         let view = match view {
             Some(view) => Some(view.clone()),
-            None => self.view_with_latest_row(family, &key)?,
+            None => self.tables.view_with_latest_row(&self.restored, family, &key)?,
         };
         let Some(view) = view else { return Ok(None) };
         let mut read = Ok(None);
@@ -277,20 +245,6 @@ impl AccountHistory {
         self.decrypted_row::<kind::Credentials>(view, realm, id)
     }
 
-    pub(crate) fn put(&self, family: Family, key: Bytes, value: Bytes) -> Result<(), EngineError> {
-        let mut batch = Batch::default();
-        batch.put(family, key, value);
-        self.scratch.engine.write(batch).map(drop)
-    }
-
-    /// Whether the restored state certainly lacks the account with this key.
-    pub(crate) fn is_absent_from_restored_state(&self, key: &[u8]) -> Result<bool, EngineError> {
-        Ok(self
-            .view()
-            .get(Family::Claim, key)?
-            .is_some_and(|mark| !mark.is_empty()))
-    }
-
     /// The final restrictions of an account. `last` is its last version.
     fn final_restrictions(&self, realm: &Realm, last: &Account) -> Result<Vec<Restriction>, EngineError> {
         let mut all = last.restrictions.clone();
@@ -309,10 +263,8 @@ impl AccountHistory {
     }
 
     pub(crate) fn notes(&self, realm: &Realm, id: &AccountId) -> Result<AccountNotes, EngineError> {
-        let stored = self.view().get(Family::Activity, &account::key(realm, id))?;
-        stored.map_or(Ok(AccountNotes::default()), |json| {
-            serde_json::from_slice(&json).map_err(damaged_row_error)
-        })
+        let stored = self.tables.notes().get(&AccountRowKey::of(realm, id))?;
+        Ok(stored.unwrap_or_default())
     }
 
     /// The credentials of these accounts that are still valid, but that a successor cluster lacks

@@ -1,19 +1,18 @@
 //! Compares the accounts of the new cluster with their last versions in the old one.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use holdfast_accounts::{ChangesToReapply, Versioned};
-use holdfast_storage::engine::{Direction, EngineError, View};
-use holdfast_storage::schema::{account, realm};
+use holdfast_storage::engine::{EngineError, View};
+use holdfast_storage::schema::realm;
 use holdfast_types::{
-    Account, AccountId, AccountState, Credential, CredentialId, CredentialKind, Family, Identifier, Millis,
-    Realm, Restriction,
+    Account, AccountId, AccountState, Credential, CredentialId, CredentialKind, Identifier, Millis, Realm,
+    Restriction,
 };
 use serde::Serialize;
 
 use crate::account_history::{
-    AccountHistory, Action, Author, MergeGroup, MergeGroupState, SharedRealm, Step, claim_key,
+    AccountHistory, AccountRowKey, Action, Author, MergeGroup, MergeGroupState, SharedRealm, Step, claim_key,
     has_restriction_at_least_as_long, has_same_secret, is_secret_still_accepted, last_recovery_code_use,
     latest_change_per_author, recovery_code_use_times,
 };
@@ -129,37 +128,31 @@ impl Finding {
 }
 
 /// The findings about the restrictions, the credentials or the identifiers of one account.
-#[derive(Default)]
 pub(crate) struct AccountFindings {
     pub(crate) findings: Vec<Finding>,
     /// Whether the account's credentials cannot be decrypted.
     pub(crate) is_sealed: bool,
 }
 
-/// Finds the changes after the restored point in time that the state in `view` lacks. `later` is a
-/// view of `history`'s temporary store.
+/// Finds the changes after the restored point in time that the state in `view` lacks.
 pub(crate) fn find_changes_missing_from_state<'t>(
     history: &'t AccountHistory,
-    later: &'t dyn View,
-    view: Arc<dyn View>,
+    view: &'t Arc<dyn View>,
     sparing: &'t ExemptedChanges,
     now: Millis,
 ) -> impl Iterator<Item = Result<AccountFindings, EngineError>> + 't {
-    let rows = |family| {
-        let rows = later.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward);
-        rows.map(move |row| (family, row))
+    let tables = &history.tables;
+    let compare = move |key: Result<AccountRowKey, EngineError>| {
+        key.and_then(|key| AccountComparison::for_account(history, sparing, view, &key))
+            .transpose()
     };
-    rows(Family::Account)
-        .chain(rows(Family::Credential))
-        .chain(rows(Family::Search))
-        .map(
-            move |(family, row)| match AccountComparison::for_account(history, sparing, &view, &row?.0)? {
-                Some(compared) if family == Family::Account => compared.diff_restrictions(&view, now),
-                Some(compared) if family == Family::Search => Ok(compared.diff_identifiers()),
-                Some(compared) => compared.diff_credentials(&view),
-                None => Ok(AccountFindings::default()),
-            },
-        )
+    let restrictions = tables.account_rows().accounts().filter_map(compare);
+    let credentials = tables.credential_rows().accounts().filter_map(compare);
+    let identifiers = tables.identifiers().accounts().filter_map(compare);
+    restrictions
+        .map(move |one| one?.diff_restrictions(view, now))
+        .chain(credentials.map(|one| one?.diff_credentials(view)))
+        .chain(identifiers.map(|one| Ok(one?.diff_identifiers())))
 }
 
 /// The callers that have changed a part of an account.
@@ -203,9 +196,9 @@ impl<'t> AccountComparison<'t> {
         history: &'t AccountHistory,
         sparing: &ExemptedChanges,
         view: &Arc<dyn View>,
-        key: &[u8],
+        key: &AccountRowKey,
     ) -> Result<Option<Self>, EngineError> {
-        let key = account::decode_key(key)?;
+        let key = key.decode()?;
         let exists = realm::read(&**view, key.realm)?
             .is_some_and(|realm| realm.value.deletion.is_none_or(|deletion| !deletion.purged));
         let Some(realm) = history.realms.get(&key.realm).filter(|_| exists) else {

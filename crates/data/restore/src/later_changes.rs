@@ -353,14 +353,9 @@ impl<'a> LaterChanges<'a> {
         host: &mut dyn RestoreHost,
     ) -> Result<(), BackupError> {
         if let Some(history) = &self.history {
-            let (later, now, mut sealed) = (history.view(), host.now(), 0);
-            for found in comparison::find_changes_missing_from_state(
-                history,
-                &*later,
-                state.view(),
-                &self.preflight.options.sparing,
-                now,
-            ) {
+            let (view, now, mut sealed) = (state.view(), host.now(), 0);
+            let sparing = &self.preflight.options.sparing;
+            for found in comparison::find_changes_missing_from_state(history, &view, sparing, now) {
                 let found = found?;
                 sealed += u64::from(found.is_sealed);
                 for mut finding in found.findings {

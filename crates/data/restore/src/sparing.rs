@@ -11,7 +11,7 @@ use holdfast_storage::engine::EngineError;
 use holdfast_types::{AccountId, Millis, Realm};
 use serde_json::{Value, json};
 
-pub(crate) use self::erasures::{LedgerEvent, erasure_plan_lines, lifecycle_event};
+pub(crate) use self::erasures::{erasure_plan_lines, lifecycle_event};
 use crate::account_history::{AccountHistory, Action, Author, Step};
 
 pub(crate) const PLAN_VERB_SPARE: &str = "spare";

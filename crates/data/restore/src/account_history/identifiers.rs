@@ -10,9 +10,9 @@ use holdfast_accounts::RowKey;
 use holdfast_machine::envelope;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::{self, account};
-use holdfast_types::{Account, AccountId, Family, Identifier, Realm};
+use holdfast_types::{Account, AccountId, Identifier, Realm};
 
-use super::{AccountHistory, Action, Author, SharedRealm};
+use super::{AccountHistory, AccountRowKey, Action, Author, SharedRealm};
 use crate::support::damaged_row_error;
 
 /// The key of the row that reserves an identifier for one account (the identifier's claim).
@@ -42,13 +42,11 @@ impl AccountHistory {
         written: &BTreeSet<ClaimRowKey>,
         authors: Vec<Author>,
     ) -> Result<(), EngineError> {
-        let (key, record) = (
-            account::key(&realm.value, id),
-            envelope::decode(row).map_err(damaged_row_error)?.body,
-        );
+        let key = AccountRowKey::of(&realm.value, id);
+        let record = envelope::decode(row).map_err(damaged_row_error)?.body;
         let after = claim_keys(&realm.value, &account::decode(id.clone(), record)?);
-        let mut ever = match self.view().get(Family::Search, &key)? {
-            Some(json) => serde_json::from_slice(&json).map_err(damaged_row_error)?,
+        let mut ever = match self.tables.identifiers().get(&key)? {
+            Some(ever) => ever,
             None => self.restored_identifier_keys(realm, id)?,
         };
         let is_removed = |claim: &&ClaimRowKey| !authors.is_empty() && written.contains(*claim);
@@ -58,11 +56,7 @@ impl AccountHistory {
         };
         self.add_step(&realm.value, id, action, authors)?;
         ever.extend(after);
-        self.put(
-            Family::Search,
-            key,
-            serde_json::to_vec(&ever).map_err(damaged_row_error)?.into(),
-        )
+        self.tables.identifiers().put(&key, &ever)
     }
 
     /// The claim keys of the identifiers that the account, or its merge survivor, has in the

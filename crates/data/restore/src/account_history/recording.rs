@@ -11,7 +11,7 @@ use holdfast_storage::schema::{account, change};
 use holdfast_types::{AccountId, Credential, Family, Millis, Realm, RealmNumber, RowKind};
 
 use super::{
-    AccountHistory, AccountNotes, Action, Author, ClaimRowKey, SharedRealm, has_same_secret,
+    AccountHistory, AccountNotes, AccountRowKey, Action, Author, ClaimRowKey, SharedRealm, has_same_secret,
     is_secret_still_accepted, recovery_code_use_times,
 };
 use crate::log_reader::RowSink;
@@ -60,10 +60,7 @@ impl AccountHistory {
         id: &AccountId,
         change: impl FnOnce(&mut AccountNotes),
     ) -> Result<(), EngineError> {
-        let mut notes = self.notes(realm, id)?;
-        change(&mut notes);
-        let json = serde_json::to_vec(&notes).map_err(damaged_row_error)?;
-        self.put(Family::Activity, account::key(realm, id), json.into())
+        self.tables.notes().update(&AccountRowKey::of(realm, id), change)
     }
 
     fn record_log_entry(&self, index: u64, rows: Vec<SequencedRow>) -> Result<(), EngineError> {
@@ -72,7 +69,7 @@ impl AccountHistory {
         let owner = |key: &[u8]| account::decode_key(key).map(|key| (key.realm, key.id));
         for (family, key, value) in rows {
             match (family, value) {
-                (Family::Meta, value) => self.put(family, key, value.unwrap_or_default())?,
+                (Family::Meta, value) => self.tables.meta_rows().put(key, value.unwrap_or_default())?,
                 (Family::Claim, _) => claims.extend([key.to_vec()]),
                 (Family::Account, value) => {
                     let writes = accounts.entry(owner(&key)?).or_default();
@@ -130,28 +127,23 @@ impl AccountHistory {
         id: &AccountId,
         writes: &AccountWrites,
     ) -> Result<(), EngineError> {
-        let realm = &shared.value;
+        let (realm, key) = (&shared.value, AccountRowKey::of(&shared.value, id));
         for event in &writes.events {
             match event.0.kind {
                 // The cluster that wrote this log diverged before the restored point in time. So it
                 // may have reused the ID of a restored account.
                 ChangeKind::Created if self.fork < self.since => {
-                    if self
-                        .view()
-                        .get(Family::Account, &account::key(realm, id))?
-                        .is_some()
+                    if self.tables.account_rows().contains(&key)?
                         && let Some(last) = self.account(None, shared, id)?
                     {
                         let all = self.final_restrictions(realm, &last)?;
                         self.update_notes(realm, id, |notes| notes.before_creation = all)?;
                     }
                 }
-                ChangeKind::Created => {
-                    self.put(Family::Claim, account::key(realm, id), Bytes::from_static(b"new"))?
-                }
+                ChangeKind::Created => self.tables.created_later().put(&key, &true)?,
                 // After a merge, the account no longer counts as new: it may share restrictions
                 // with an older one.
-                ChangeKind::Merged => self.put(Family::Claim, account::key(realm, id), Bytes::new())?,
+                ChangeKind::Merged => self.tables.created_later().put(&key, &false)?,
                 ChangeKind::Undeleted => {
                     self.add_step(realm, id, Action::Undelete, vec![author_of_event(event)])?
                 }
@@ -182,7 +174,9 @@ impl AccountHistory {
             return Ok(());
         };
         let before = self.account(None, realm, id)?;
-        self.put(Family::Account, account::key(&realm.value, id), row)?;
+        self.tables
+            .account_rows()
+            .put(AccountRowKey::of(&realm.value, id), row)?;
         let Some(after) = self.account(None, realm, id)? else {
             return Ok(());
         };
@@ -250,11 +244,11 @@ impl AccountHistory {
         self.add_step(realm, survivor, Action::Absorb(merged.clone()), Vec::new())?;
         // Only accounts with a row in the temporary store are compared later. Add the survivor's
         // row, because sparing a change may give the survivor a ban.
-        let key = account::key(realm, survivor);
-        if self.view().get(Family::Account, &key)?.is_none()
-            && let Some(row) = self.restored.get(Family::Account, &key)?
+        let (key, accounts) = (AccountRowKey::of(realm, survivor), self.tables.account_rows());
+        if !accounts.contains(&key)?
+            && let Some(row) = self.restored.get(Family::Account, key.as_ref())?
         {
-            self.put(Family::Account, key, row)?;
+            accounts.put(key, row)?;
         }
         Ok(())
     }
@@ -344,7 +338,7 @@ impl AccountHistory {
         id: &AccountId,
         writes: &AccountWrites,
     ) -> Result<(), EngineError> {
-        let key = account::key(&realm.value, id);
+        let (key, credentials) = (AccountRowKey::of(&realm.value, id), self.tables.credential_rows());
         // Undoing a merge writes no row for an account without credentials. Record an empty one,
         // because the restore also undoes that merge, and may give the account credentials.
         let has_left = writes
@@ -352,7 +346,7 @@ impl AccountHistory {
             .any(|(event, _)| event.kind == ChangeKind::MergeUndone);
         let row = match &writes.credentials {
             Some(row) => row.clone(),
-            None if has_left && self.view().get(Family::Credential, &key)?.is_none() => Bytes::new(),
+            None if has_left && !credentials.contains(&key)? => Bytes::new(),
             None => return Ok(()),
         };
         // Ignore a deleted row that revokes nothing: either a realm's purge deleted it, or a
@@ -372,10 +366,10 @@ impl AccountHistory {
         }
         if writes.events.is_empty() {
             // Without an event, the write is only a login or a re-encryption, so no step is added.
-            return self.put(Family::Credential, key, row);
+            return credentials.put(key, row);
         }
         let before = self.credentials(None, realm, id)?;
-        self.put(Family::Credential, key, row)?;
+        credentials.put(key, row)?;
         let (mut ids, mut used) = (BTreeSet::new(), Vec::new());
         if let Some((before, after)) = before.zip(self.credentials(None, realm, id)?) {
             // The restore that created this successor cluster may have brought back the credentials
@@ -421,7 +415,9 @@ impl AccountHistory {
 
 impl RowSink for AccountHistory {
     fn meta(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let view = self.view_with_latest_row(Family::Meta, key)?;
+        let view = self
+            .tables
+            .view_with_latest_row(&self.restored, Family::Meta, key)?;
         view.map_or(Ok(None), |view| view.get(Family::Meta, key))
     }
 
@@ -432,7 +428,7 @@ impl RowSink for AccountHistory {
         self.index = index;
         self.record_log_entry(index, rows)?;
         if has_keys {
-            self.unwrap_data_keys(&*self.view()).await?;
+            self.unwrap_data_keys(&*self.tables.view_of_copies()).await?;
         }
         Ok(())
     }

@@ -1,17 +1,14 @@
 //! The changes of an account after the restored point in time, each recorded as one *step*. The
 //! operator can *spare* a step, so that the restore does not re-apply it.
 
-use std::ops::Bound;
 use std::sync::atomic::Ordering;
 
-use holdfast_storage::engine::{Direction, EngineError};
-use holdfast_storage::schema::account;
-use holdfast_types::{AccountId, Family, Millis, Realm, Restriction};
+use holdfast_storage::engine::EngineError;
+use holdfast_types::{AccountId, Millis, Realm, Restriction};
 use serde::{Deserialize, Serialize};
 
 use super::identifiers::ClaimRowKey;
-use super::{AccountHistory, Author, RestorePoint};
-use crate::support::damaged_row_error;
+use super::{AccountHistory, AccountRowKey, Author, RestorePoint};
 
 /// The change that one [`Step`] has made to an account.
 #[derive(Debug, Serialize, Deserialize)]
@@ -69,10 +66,6 @@ pub(crate) struct Step {
 }
 
 impl Step {
-    pub(crate) fn decode(json: &[u8]) -> Result<Self, EngineError> {
-        serde_json::from_slice(json).map_err(damaged_row_error)
-    }
-
     pub(crate) fn time(&self) -> Option<Millis> {
         self.authors.last().map(|last| last.time)
     }
@@ -103,16 +96,7 @@ impl Step {
 impl AccountHistory {
     /// The steps of an account, oldest first.
     pub(crate) fn steps(&self, realm: &Realm, id: &AccountId) -> Result<Vec<Step>, EngineError> {
-        // No ID contains `/`, and `0` is the next character after it.
-        let [from, to] = [b"/", b"0"].map(|sign| [&account::key(realm, id)[..], sign].concat());
-        let view = self.view();
-        let rows = view.scan(
-            Family::Change,
-            Bound::Included(&from),
-            Bound::Excluded(&to),
-            Direction::Forward,
-        );
-        rows.map(|row| Step::decode(&row?.1)).collect()
+        self.tables.steps().of(&AccountRowKey::of(realm, id))
     }
 
     /// Whether a successor has written the account's own credentials after its last merge. Restores
@@ -155,11 +139,6 @@ impl AccountHistory {
             authors,
             is_spared: false,
         };
-        let key = [&account::key(realm, id)[..], b"/", &number.to_be_bytes()].concat();
-        self.put(
-            Family::Change,
-            key.into(),
-            serde_json::to_vec(&step).map_err(damaged_row_error)?.into(),
-        )
+        self.tables.steps().add(&AccountRowKey::of(realm, id), &step)
     }
 }

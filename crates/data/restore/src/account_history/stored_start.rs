@@ -5,17 +5,16 @@
 //! for every account in the start of a replaced successor. All other accounts keep the restrictions
 //! of the previous generation.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_backup::{BackupError, InitialRestrictionsWriter};
-use holdfast_storage::engine::{Direction, EngineError, View};
+use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::account;
-use holdfast_types::{AccountId, Family, Realm, Restriction};
+use holdfast_types::{AccountId, Realm, Restriction};
 use serde::{Deserialize, Serialize};
 
-use super::{AccountHistory, Action, SharedRealm, Step};
+use super::{AccountHistory, AccountRowKey, Action, SharedRealm, Step};
 use crate::support::damaged_row_error;
 
 /// An entry of [`holdfast_backup::InitialRestrictionsRecord`], as JSON.
@@ -42,18 +41,7 @@ impl StartEntry {
 /// last entry that was read.
 pub(crate) type IncompleteLogEnd = (String, u64);
 
-/// For each successor cluster, oldest first: its log number, and the restrictions that an account
-/// began with there.
-type InitialRestrictionsByLog = Vec<(usize, Vec<Restriction>)>;
-
 impl AccountHistory {
-    fn initial_restrictions_by_log(&self, key: &[u8]) -> Result<InitialRestrictionsByLog, EngineError> {
-        let stored = self.view().get(Family::Audit, key)?;
-        stored.map_or(Ok(Vec::new()), |json| {
-            serde_json::from_slice(&json).map_err(damaged_row_error)
-        })
-    }
-
     /// Adds an entry from the initial restrictions record of the successor whose log has the number
     /// `log`. The records of earlier successors must be added first.
     pub(crate) fn load_initial_restrictions_entry(
@@ -68,11 +56,12 @@ impl AccountHistory {
                 return Ok(());
             }
         };
-        let mut all = self.initial_restrictions_by_log(&key)?;
-        all.retain(|(earlier, _)| *earlier != log);
-        all.push((log, restrictions));
-        let json = serde_json::to_vec(&all).map_err(damaged_row_error)?;
-        self.put(Family::Audit, key.into(), json.into())
+        self.tables
+            .initial_restrictions()
+            .update(&AccountRowKey(key.into()), |all| {
+                all.retain(|(earlier, _)| *earlier != log);
+                all.push((log, restrictions));
+            })
     }
 
     /// Notes that a cluster's archived log ends at `index`. This invalidates the initial
@@ -100,8 +89,11 @@ impl AccountHistory {
         realm: &Realm,
         id: &AccountId,
     ) -> Result<Option<Vec<Restriction>>, EngineError> {
-        let all = self.initial_restrictions_by_log(&account::key(realm, id))?;
-        let Some((log, restrictions)) = all.into_iter().rfind(|(log, _)| *log <= self.log) else {
+        let all = self
+            .tables
+            .initial_restrictions()
+            .get(&AccountRowKey::of(realm, id))?;
+        let Some((log, restrictions)) = all.into_iter().flatten().rfind(|(log, _)| *log <= self.log) else {
             return Ok(None);
         };
         let steps = self.steps(realm, id)?;
@@ -121,28 +113,14 @@ impl AccountHistory {
         if let Some(open_end) = open_end {
             writer.add(StartEntry::OpenEnd { open_end }.encode()?).await?;
         }
-        let later = self.view();
-        for family in [Family::Account, Family::Credential, Family::Audit] {
-            let mut after = Bound::Unbounded;
-            loop {
-                // A scan must not stay open during a write to the backup location.
-                let keys = later.scan(
-                    family,
-                    after.as_ref().map(Vec::as_slice),
-                    Bound::Unbounded,
-                    Direction::Forward,
-                );
-                let keys: Vec<_> = keys
-                    .take(1_000)
-                    .map(|row| Ok(row?.0.to_vec()))
-                    .collect::<Result<_, EngineError>>()?;
-                let Some(last) = keys.last() else { break };
-                after = Bound::Excluded(last.clone());
-                for key in keys {
-                    for entry in self.initial_restriction_entries_for(view, &key)? {
-                        writer.add(entry.encode()?).await?;
-                    }
-                }
+        let tables = &self.tables;
+        let changed = tables
+            .account_rows()
+            .accounts()
+            .chain(tables.credential_rows().accounts());
+        for key in changed.chain(tables.initial_restrictions().accounts()) {
+            for entry in self.initial_restriction_entries_for(view, &key?)? {
+                writer.add(entry.encode()?).await?;
             }
         }
         Ok(())
@@ -153,10 +131,10 @@ impl AccountHistory {
     fn initial_restriction_entries_for(
         &self,
         view: &Arc<dyn View>,
-        key: &[u8],
+        key: &AccountRowKey,
     ) -> Result<Vec<StartEntry>, EngineError> {
-        let owner = account::decode_key(key)?;
-        let is_same = |realm: &&SharedRealm| account::key(&realm.value, &owner.id) == key;
+        let owner = key.decode()?;
+        let is_same = |realm: &&SharedRealm| AccountRowKey::of(&realm.value, &owner.id) == *key;
         let Some(realm) = self.realms.get(&owner.realm).filter(is_same) else {
             return Ok(Vec::new());
         };

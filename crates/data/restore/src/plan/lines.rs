@@ -2,25 +2,19 @@
 //! Both pass through the history's temporary store, so memory use does not grow with them.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use holdfast_backup::{AvailableState, BackupError};
-use holdfast_storage::engine::{Direction, EngineError, Row};
-use holdfast_storage::schema::account;
+use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::ledger::Entry;
-use holdfast_types::{Erasure, Family, Millis};
+use holdfast_types::{AccountId, Erasure, Millis, Realm};
 
-use crate::account_history::{AccountHistory, Action, Step};
+use crate::account_history::{AccountHistory, AccountRowKey, Action, LedgerEvent};
 use crate::later_changes::LaterChanges;
 use crate::options::RestoreHost;
 use crate::preflight::Preflight;
 use crate::report::Changes;
-use crate::sparing::{LedgerEvent, PlanLine, erasure_plan_lines, lifecycle_event, resource_name};
-use crate::support::damaged_row_error;
-
-/// The key of an account has this many bytes before its id.
-const ACCOUNT_KEY_PREFIX_BYTES: usize = 8;
+use crate::sparing::{PlanLine, erasure_plan_lines, lifecycle_event, resource_name};
 
 impl Preflight<'_> {
     /// Calls `take` with each line, except those of restrictions that have expired by `now`.
@@ -66,14 +60,7 @@ impl Preflight<'_> {
             let mut lines = erasure_plan_lines(&name, events, &[]).into_iter();
             lines.try_for_each(|(line, _)| take(line))?;
         }
-        let view = history.view();
-        for family in [Family::Due, Family::Change] {
-            for row in view.scan(family, Bound::Unbounded, Bound::Unbounded, Direction::Forward) {
-                plan_lines_for_row(history, family, &row?, now)?
-                    .into_iter()
-                    .try_for_each(&mut take)?;
-            }
-        }
+        visit_lines_of_accounts(history, now, take)?;
         Ok(coverage)
     }
 }
@@ -108,54 +95,54 @@ fn add_ledger_event(
             .push(events);
         return Ok(());
     };
-    let key = account::key(&realm.value, account);
-    let before = history.view().get(Family::Due, &key)?;
-    let mut all: Vec<LedgerEvent> = before.map_or(Ok(Vec::new()), |json| {
-        serde_json::from_slice(&json).map_err(damaged_row_error)
-    })?;
-    // Show a withdrawal of consent only once, although it has a ledger entry for each key and one
-    // for its purpose.
-    if what == "withdrawn" && all.contains(&events) {
-        return Ok(());
-    }
-    all.push(events);
-    history.put(
-        Family::Due,
-        key,
-        serde_json::to_vec(&all).map_err(damaged_row_error)?.into(),
-    )
+    let key = AccountRowKey::of(&realm.value, account);
+    history.tables.ledger_events().update(&key, |all| {
+        // Show a withdrawal of consent only once, although it has a ledger entry for each key and
+        // one for its purpose.
+        if what != "withdrawn" || !all.contains(&events) {
+            all.push(events);
+        }
+    })
 }
 
-/// The plan lines for one row of the account history. There are none if the restore would ignore
-/// the change.
-fn plan_lines_for_row(
+/// Calls `take` with the lines about accounts: first those from the ledgers, then those from the
+/// archived log.
+fn visit_lines_of_accounts(
     history: &AccountHistory,
-    family: Family,
-    (key, value): &Row,
     now: Millis,
-) -> Result<Vec<PlanLine>, EngineError> {
-    let id_len = key
-        .iter()
-        .skip(ACCOUNT_KEY_PREFIX_BYTES)
-        .take_while(|byte| **byte != b'/')
-        .count();
-    let owner = &key[..ACCOUNT_KEY_PREFIX_BYTES + id_len];
-    let account = account::decode_key(owner)?;
-    let Some(realm) = history.realms.get(&account.realm) else {
-        return Ok(Vec::new());
-    };
-    if history.is_absent_from_restored_state(owner)? {
-        return Ok(Vec::new());
+    mut take: impl FnMut(PlanLine) -> Result<(), BackupError>,
+) -> Result<(), BackupError> {
+    for row in history.tables.ledger_events().all() {
+        let (key, events) = row?;
+        if let Some((realm, id)) = account_that_may_be_restored(history, &key)? {
+            let (name, steps) = (resource_name(realm, Some(&id)), history.steps(realm, &id)?);
+            let mut lines = erasure_plan_lines(&name, events, &steps).into_iter();
+            lines.try_for_each(|(line, _)| take(line))?;
+        }
     }
-    let name = resource_name(&realm.value, Some(&account.id));
-    if family == Family::Due {
-        let events = serde_json::from_slice(value).map_err(damaged_row_error)?;
-        let lines = erasure_plan_lines(&name, events, &history.steps(&realm.value, &account.id)?);
-        return Ok(lines.into_iter().map(|(line, _)| line).collect());
+    for row in history.tables.steps().all() {
+        let (key, step) = row?;
+        let has_ended = matches!(&step.action, Action::Restrict { after: Some(one), lifts: false, .. } if !one.is_in_force(now));
+        if !has_ended
+            && let Some((realm, id)) = account_that_may_be_restored(history, &key)?
+            && let Some(line) = PlanLine::from_step(resource_name(realm, Some(&id)), &step)
+        {
+            take(line)?;
+        }
     }
-    let step = Step::decode(value)?;
-    let has_ended = matches!(&step.action, Action::Restrict { after: Some(one), lifts: false, .. } if !one.is_in_force(now));
-    Ok(Vec::from_iter(
-        PlanLine::from_step(name, &step).filter(|_| !has_ended),
-    ))
+    Ok(())
+}
+
+/// The realm and the ID of an account. `None` if the restored state certainly lacks the account, so
+/// that the restore would ignore its changes.
+fn account_that_may_be_restored<'h>(
+    history: &'h AccountHistory,
+    key: &AccountRowKey,
+) -> Result<Option<(&'h Realm, AccountId)>, EngineError> {
+    let (account, is_new) = (
+        key.decode()?,
+        history.tables.created_later().get(key)? == Some(true),
+    );
+    let realm = history.realms.get(&account.realm).filter(|_| !is_new);
+    Ok(realm.map(|realm| (&realm.value, account.id)))
 }

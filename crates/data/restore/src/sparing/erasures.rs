@@ -7,17 +7,14 @@ use holdfast_accounts::View as _;
 use holdfast_backup::LaterErasures;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{RowView, realm};
-use holdfast_types::{AccountId, Erasure, Millis};
+use holdfast_types::{AccountId, Erasure};
 
 use super::{ExemptedChanges, PlanLine, UNDELETED_EVENT_NAME, resource_name};
-use crate::account_history::{AccountHistory, Action, Step};
+use crate::account_history::{AccountHistory, Action, LedgerEvent, Step};
 use crate::erasures::{ErasureStatesBeforeSparing, Exemption, losses};
 
 const DELETED_EVENT_NAME: &str = "deleted";
 const PURGED_EVENT_NAME: &str = "purged";
-
-/// A ledger entry as the plan shows it: the word for the change, and its time.
-pub(crate) type LedgerEvent = (String, Millis);
 
 /// Returns the account that a ledger entry deletes, purges or keeps (`None`: the realm), and the
 /// word that the restore plan uses for that change.
