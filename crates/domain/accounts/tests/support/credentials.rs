@@ -7,6 +7,7 @@
 //! add-credential ann codes=2 set=b (other codes than without it)
 //! add-credential ann totp=SECRET | add-credential ann hash=TEXT (without a valid hash around it)
 //! replace-credential ann pw password=second etag=1 | revoke-credential ann pw
+//! replace-credential ann pw password=stronger same=yes etag=1 (a rehash)
 //! record ann failure password time=-1h | record ann success passkey passkey=phone:4
 //! record ann success recovery_code code=codes:0 etag=1 | record ann success password with=pw:0
 //! record ann success totp step=app:0 (the step at the start of the script) | owner KEY
@@ -46,7 +47,7 @@ impl ScriptRunner {
                 display_name: option_value(content, "name").unwrap_or_default().into(),
                 value: parse_credential(&content[1..]),
                 kept_session: None,
-                same_password: false,
+                same_password: option_value(content, "same") == Some("yes"),
             }),
             "revoke-credential" => Operation::RevokeCredential {
                 id: self.credential_id(content[0]),
