@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # What the chapters share.
 version=$(holdfast --version | awk 'NR == 1 { print $2 }')
+# shellcheck disable=SC2034
+previous=$(dpkg-deb --field "$(printf '%s\n' "$PACKAGES"/holdfast_*.deb | sort --version-sort | head -1)" Version)
 chart=${CHART:-$HERE/../../cluster/helm/holdfast}
 # shellcheck disable=SC2034
 examples=$HERE/../../cluster/helm/examples

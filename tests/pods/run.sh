@@ -3,8 +3,9 @@
 #
 #   run.sh PACKAGES [COMMAND…]
 #
-# PACKAGES is a directory with the Debian packages of 0.4.0 and of this release. A command, such as `bash`, runs instead
-# of the story. The cluster has its own namespaces and no route out. All its processes end with the first one.
+# PACKAGES is a directory with the Debian packages of the previous release and of this one. Its file previous.tar has the
+# directory `cluster` of the previous release. A command, such as `bash`, runs instead of the story.
+# The cluster has its own namespaces and no route out. All its processes end with the first one.
 #
 # To run some chapters, give the command `$PWD/tests/pods/story.sh make_secrets CHAPTER…`. With CHART=DIRECTORY, they
 # test another copy of the chart.

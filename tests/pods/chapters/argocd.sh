@@ -39,7 +39,7 @@ argocd_has_failed() { argocd_reports '.phase == "Failed" or .retryCount > 0'; }
 # After this, a commit starts a sync with retries of its own.
 argocd_has_given_up() { argocd_reports '.phase == "Failed"'; }
 
-argocd_upgrades_0_6_0() {
+argocd_upgrades_the_previous_chart() {
     remove_the_release
     # Only Helm would delete these marks of the earlier release.
     kubectl delete configmaps --selector app.kubernetes.io/instance=holdfast
@@ -47,8 +47,8 @@ argocd_upgrades_0_6_0() {
     rm -rf backups/*
     start_argocd
     for repository in holdfast settings; do git init --quiet --initial-branch main $repository.git; done
-    git -C "$HERE/../.." archive 532b6970 cluster | tar --extract --directory holdfast.git
-    commit holdfast.git 0.6.0
+    tar --extract --file "$PACKAGES/previous.tar" --directory holdfast.git
+    commit holdfast.git previous
     argocd_commit '.init = true'
     as_json "$examples/argocd.yaml" | jq --arg work "file://$WORK" '.metadata.finalizers = ["resources-finalizer.argocd.argoproj.io"] |
         .spec.sources[] |= (.targetRevision = "main" | .repoURL |= sub("https://git.example"; $work))' | argocd_kubectl create --filename -

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # The life of a release under Helm, with a writer whose calls must not fail.
-: "${version:?}" "${chart:?}"
+: "${version:?}" "${previous:?}" "${chart:?}"
 five=regions.eu.groups.a.count=2,regions.eu.groups.b.count=2
 
 make_secrets() {
@@ -15,11 +15,11 @@ make_secrets() {
     kubectl create secret generic company --from-file company/ca.pem
 } >/dev/null
 
-install_0_4_0() {
-    git -C "$HERE/../.." archive 0988efc8 cluster | tar --extract
+install_the_previous_release() {
+    tar --extract --file "$PACKAGES/previous.tar"
     helm install holdfast cluster/helm/holdfast --values "$HERE/values.yaml" --wait --wait-for-jobs --timeout 10m >/dev/null
     prints '10:VOTER 20:VOTER 30:VOTER' members
-    prints '0.4.0 0.4.0 0.4.0' tags
+    prints "$previous $previous $previous" tags
 }
 
 start_writing() { client_with_certificate writer ours "$(<"$HERE/writer.sh")"; }
