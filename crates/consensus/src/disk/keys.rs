@@ -2,7 +2,7 @@
 //! `entry` have their values.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use holdfast_types::{Family, NodeId, RowKind, ShardId};
+use holdfast_types::{NodeId, RowKind, ShardId};
 
 /// The placeholder shard in keys that apply to the whole data directory.
 const DIRECTORY_WIDE_SHARD: ShardId = ShardId(u32::MAX);
@@ -113,7 +113,7 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let shard = ShardId(1);
-        let keys: [(Bytes, &[u8]); 14] = [
+        let keys: [(Bytes, &[u8]); 12] = [
             (vote_key(shard), b"\0\0\0\x01v"),
             (last_purged_key(shard), b"\0\0\0\x01p"),
             (install_marker_key(shard), b"\0\0\0\x01i"),

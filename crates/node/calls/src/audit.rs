@@ -22,7 +22,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::AUDIT_RECORDS_LOST_TOTAL;
 use holdfast_node_base::steady_time::FOLLOWED_CLOCK_STEP_MS_MAX;
-use holdfast_node_shard::{Shard, realms};
+use holdfast_node_shard::realms;
 use holdfast_storage::schema;
 use holdfast_types::{AccountId, AuditEntry, AuditGroup, AuditKind, AuditedCall, Millis, RealmNumber};
 use holdfast_wire::convert::accounts::account_name;

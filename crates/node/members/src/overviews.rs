@@ -9,7 +9,6 @@ use holdfast_node_shard::Shard;
 use holdfast_types::NodeId;
 use holdfast_wire::internal::ObserveRequest;
 use holdfast_wire::v1;
-use tonic::Code;
 
 /// How long another member may take to respond.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -16,7 +16,6 @@ use holdfast_machine::{Mutation, Write};
 use holdfast_markers::sizes::PURGE_ROWS_MAX;
 use holdfast_types::{Deletion, Erasure, Family, Realm, RealmNumber, Role, RowKind};
 
-use super::change::ChangeLog;
 use super::cursor::Cursor;
 use super::purged_realm::{self, PurgedRealm};
 use super::slotted::{self, ScannedRow};

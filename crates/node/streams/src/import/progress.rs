@@ -14,7 +14,6 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::ImportMode;
 use holdfast_machine::ExpectedRowState;
 use holdfast_markers::reached;
 use holdfast_node_base::admission::Permit;
