@@ -126,10 +126,10 @@ def required_session(token: str) -> Json:
     """Makes a change of credentials fail if this session ends before it."""
     with unless(*GONE):
         found = call("ItemService/LookupItem", parent=REALM, **session(token))
-        # Sessions have an ID once no node is left that would ignore `required`.
+        # A server that gives sessions no ID would ignore `required`.
         if found["item"].get("session", {}).get("id"):
             return {"keptSession": session(token) | {"required": True}}
-        raise CallError(503, "UPGRADE_UNFINISHED", "the upgrade to 0.7.0 is not final")
+        raise CallError(501, "UNIMPLEMENTED", "the server is too old; upgrade the servers first")
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
 

@@ -95,7 +95,7 @@ class StandIn(grpc.GenericRpcHandler):
         self.seen: list[tuple[str, object]] = []
         """The method and the traceparent of each call."""
         self.batches: Literal["passed", "unknown", "broken", "cut short"] = "passed"
-        """Release 0.3.0 does not know them. The last two kinds take effect, and get no answers."""
+        """An old server does not know them. The last two kinds take effect, and get no answers."""
         self.batch_count = 0
 
     def _batch(self, request: bytes, context: Any) -> Iterator[bytes]:

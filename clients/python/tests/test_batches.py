@@ -12,6 +12,7 @@ from holdfast_client import (
     Attempt,
     Client,
     Config,
+    HoldfastError,
     OutcomeUnknownError,
     UnavailableError,
     _turns,
@@ -21,11 +22,10 @@ pytestmark = pytest.mark.holdfast_collections("things")
 
 
 @pytest.mark.parametrize(
-    ("kind", "batches", "is_repeated"),
-    [("passed", 2, False), ("unknown", 1, False), ("broken", 2, True), ("cut short", 2, True)],
+    ("kind", "is_repeated"), [("passed", False), ("broken", True), ("cut short", True)]
 )
 def test_each_call_takes_effect_once(
-    holdfast: Client, holdfast_config: Config, kind: Any, batches: int, is_repeated: bool
+    holdfast: Client, holdfast_config: Config, kind: Any, is_repeated: bool
 ) -> None:
     attempts: list[Attempt] = []
     trace = f"00-{'a' * 32}-{'b' * 16}-01"
@@ -41,8 +41,22 @@ def test_each_call_takes_effect_once(
         node.batches = kind
         config = replace(holdfast_config, endpoints=[node.address], on_attempt=attempts.append)
         asyncio.run(main(replace(config, traceparent=lambda: trace)))
-    assert (node.batch_count, set(node.seen)) == (batches, {("IncrementItem", trace)})
+    assert (node.batch_count, set(node.seen)) == (2, {("IncrementItem", trace)})
     assert any(one.code.name == "UNAVAILABLE" for one in attempts) == is_repeated
+
+
+def test_a_server_without_batches_is_too_old(holdfast_config: Config) -> None:
+    async def main(config: Config) -> None:
+        async with AsyncClient(config) as client:
+            reads = (client.accounts.get(id) for id in "ab")
+            for error in await asyncio.gather(*reads, return_exceptions=True):
+                assert isinstance(error, HoldfastError) and not error.retryable
+                assert "upgrade the servers first" in str(error)
+
+    with stand_in(holdfast_config.endpoints[0]) as node:
+        node.batches = "unknown"
+        asyncio.run(main(replace(holdfast_config, endpoints=[node.address])))
+    assert node.seen == []
 
 
 def test_each_call_has_its_own_end(

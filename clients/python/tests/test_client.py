@@ -227,7 +227,7 @@ def test_errors_name_their_cause(holdfast, holdfast_config):
     with elsewhere, pytest.raises(NotFoundError, match="REALM_NOT_FOUND"):
         elsewhere.accounts.get("ada")
     with Client(Config(holdfast_config.admin_endpoints)) as client:
-        with pytest.raises(HoldfastError, match="wrong port, or an older release"):
+        with pytest.raises(HoldfastError, match="If the port is right, the server is older"):
             client.accounts.get("ada")
         with pytest.raises(ValueError, match="admin_endpoints"):
             client.call(v1.ListRealmsRequest())

@@ -157,8 +157,3 @@ gevent.joinall([gevent.spawn(sign_up, f"p{n}") for n in range(20)], raise_error=
 print(follower.get())
 """
     assert run(holdfast_config, "-c", preload + program) == "40\n"
-
-
-@pytest.mark.holdfast_collections("things")
-def test_a_program_of_release_0_3_0_still_works(holdfast_config: Config) -> None:
-    assert run(holdfast_config, Path(__file__).with_name("program_0_3_0.py")) == "done\n"

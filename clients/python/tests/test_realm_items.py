@@ -69,25 +69,6 @@ def test_a_list_has_a_range_and_an_order(holdfast: Client) -> None:
     assert len(list(holdfast.items.list("-", "-", include_realm_items=True))) == 6
 
 
-def test_a_list_fails_if_the_node_ignores_them(
-    holdfast: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    pages = AsyncClient.pages
-
-    def older(client: AsyncClient, asked: v1.ListItemsRequest) -> object:
-        return pages(client, v1.ListItemsRequest(parent=asked.parent, page_size=asked.page_size))
-
-    monkeypatch.setattr(AsyncClient, "pages", older)
-    listings: list[Any] = [
-        {"start_key": "b"},
-        {"end_key": "b"},
-        {"descending": True, "page_size": 1},
-    ]
-    for listing in listings:
-        with pytest.raises(HoldfastError, match="need nodes of"):
-            next(holdfast.items.list(*CODES, **listing))
-
-
 def test_a_code_is_used_exactly_when_its_account_is_created(holdfast: Client) -> None:
     def sign_up(username: str) -> Transaction:
         steps = holdfast.transaction().take(*A).create_account(username=username)

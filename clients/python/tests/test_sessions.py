@@ -90,8 +90,6 @@ def test_each_step_is_one_call_also_with_asyncio(holdfast: Client, holdfast_conf
     async def run() -> None:
         async with AsyncClient(replace(holdfast_config, on_attempt=attempts.append)) as client:
             web = client.sessions("web")
-            with pytest.raises(FailedPreconditionError, match="upgrade to 0.6.0 is not final"):
-                await web.begin(replace(record, session_stamp=""), "google", 1)
             token = (await web.begin(record, "google", b"\xff")).token
             session = await web.check(token, with_account=True)
             assert session and session.item.value == b"\xff"
@@ -215,10 +213,30 @@ def test_a_rehash_ends_nothing(holdfast: Client) -> None:
         holdfast.credentials.rehash(before, OLD)
     holdfast.codes.redeem("ada", v1.CODE_PURPOSE_SET_PASSWORD, code.value, password_hash=OLD)
 
-    # Without a stamp it is a plain replacement, which every release accepts.
-    token = log_in(holdfast)
-    holdfast.credentials.rehash(replace(read(holdfast), session_stamp=""), NEW)
-    assert web.check(token) is None
+
+def test_an_older_server_is_refused(holdfast: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    web, token = holdfast.sessions("web"), log_in(holdfast)
+    without_stamp, call = replace(read(holdfast), session_stamp=""), AsyncClient.call
+    sent: list[str] = []
+
+    async def without_session_ids(client: AsyncClient, request: Any, **options: Any) -> Any:
+        sent.append(request.DESCRIPTOR.name)
+        response: Any = await call(client, request, **options)
+        response.item.ClearField("session")
+        return response
+
+    monkeypatch.setattr(AsyncClient, "call", without_session_ids)
+    steps: list[Callable[[], object]] = [
+        lambda: web.begin(without_stamp, "google", 1),
+        lambda: holdfast.credentials.rehash(without_stamp, NEW),
+        lambda: web.check(token, slide=True),
+        lambda: web.end_others(token),
+        lambda: web.required(token),
+    ]
+    for step in steps:
+        with pytest.raises(HoldfastError, match="older than this library; upgrade the servers"):
+            step()
+    assert sent == ["LookupItemRequest"] * 3
 
 
 def test_devices_are_listed_rotated_and_ended(holdfast: Client) -> None:

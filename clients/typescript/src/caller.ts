@@ -236,7 +236,7 @@ export class Caller {
     try {
       await work(new Call(v1.NodeService.method.listNodes, {}, options, this.config, false));
     } catch (error) {
-      // What was known stays, and `onAttempt` was told. An older node does not have the method.
+      // What was known stays, and `onAttempt` was told.
       if (!(error instanceof HoldfastError || this.#wire.channels.closed))
         warn(`ListNodes: ${error}`);
     } finally {

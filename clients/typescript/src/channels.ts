@@ -35,7 +35,6 @@ const OPTIONS = {
 export class Connection {
   readonly openedAt = performance.now();
   readonly rpcs = new Set<object>();
-  lacksBatchesUntil = 0;
 
   constructor(
     readonly address: string,

@@ -4,6 +4,7 @@ import type { Caller } from "./caller.js";
 import { Call, type Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
+import { serverTooOld } from "./errors.js";
 import { credentialOf, Factor, fieldOf, type StoredCredential } from "./factors.js";
 import * as v1 from "./gen/v1.js";
 import type { LoginRecord } from "./logins.js";
@@ -63,19 +64,19 @@ export class Credentials {
 
   /**
    * Stores another hash of the record's password, unless that has changed. It ends no session and
-   * no code, once the upgrade to 0.6.0 is final. Record the login first, because this changes the
-   * etag.
+   * no code. Record the login first, because this changes the etag.
    */
   async rehash(record: LoginRecord, hash: Secret | string, options: Options = {}): Promise<void> {
     check(record.password, "the login record has no password");
+    // A server that sends no stamp would ignore `samePassword`.
+    if (!record.sessionStamp) throw serverTooOld("the login record has no session stamp");
     const { id: credentialId, etag, displayName } = record.password;
     const request = {
       name: this.#client.name(record.accountId),
       credentialId,
       etag,
       credential: { displayName, value: fieldOf(Factor.password(hash)) },
-      // A cluster that gives no stamp would refuse it.
-      samePassword: Boolean(record.sessionStamp),
+      samePassword: true,
     };
     await this.#client.call(method.replaceCredential, request, options);
   }

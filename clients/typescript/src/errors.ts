@@ -18,6 +18,7 @@ const OF_NODE: Code[] = ["UNAVAILABLE", "DEADLINE_EXCEEDED", "UNKNOWN", "INTERNA
 const NEVER_HANDLED: Code[] = ["UNIMPLEMENTED", "UNAUTHENTICATED", "PERMISSION_DENIED"];
 /** gRPC says only in words that it had no connection on which to send the request. */
 const NEVER_SENT = /^(No connection established|Name resolution failed)/;
+export const SERVER_TOO_OLD = "the server is older than this library; upgrade the servers first";
 
 interface Details {
   reason?: string;
@@ -51,7 +52,8 @@ export class Failure {
     // grpc-js leaves some characters of its own copy percent-encoded.
     let message = rich?.message || text;
     if (code === "UNIMPLEMENTED") {
-      message = `${address} lacks this method (a wrong port, or an older release): ${message}`;
+      const lack = `${address} lacks this method${message && ` (${message})`}`;
+      message = `${lack}. If the port is right, ${SERVER_TOO_OLD}`;
     }
     if (info?.domain !== "holdfast.v1") {
       const neverSent = NEVER_HANDLED.includes(code) || NEVER_SENT.test(message);
@@ -222,4 +224,9 @@ export function absentOrMalformed(field: string): (error: unknown) => undefined 
       error instanceof InvalidArgumentError && Object.keys(error.violations).join() === field;
     return isMalformed ? undefined : absent(error);
   };
+}
+
+/** The error for a response that lacks a field which every supported server sets. */
+export function serverTooOld(lack: string): HoldfastError {
+  return refusal(new Failure("UNIMPLEMENTED", `${lack}: ${SERVER_TOO_OLD}`, { neverSent: true }));
 }

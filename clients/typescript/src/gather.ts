@@ -16,8 +16,6 @@ import { failed, heard, type Reply, type Send, silent, type Wire } from "./wire.
 export const BATCH_CALLS_MAX = 100;
 /** A larger request is sent alone. So a full batch is within the lowest limit that a node can have. */
 const REQUEST_BYTES_MAX = 4 << 10;
-/** How long a node that lacks the method gets single calls. It may be upgraded by then. */
-const UNSUPPORTED_MS = 60_000;
 /** By this time after the last deadline, each call of a batch has ended by itself. */
 const OVERDUE_MS = 1000;
 /** The tests of an application may put a fake in its place later. */
@@ -38,7 +36,7 @@ const aborted = (neverSent: boolean) => ({
   result: new Failure("CANCELLED", "the call was aborted", { neverSent }),
 });
 
-/** Whether a batch can carry a call of a batchable method, if its node knows batches. */
+/** Whether a batch can carry a call of a batchable method. */
 export const fitsInBatch = (call: Call) => call.bytes.length <= REQUEST_BYTES_MAX;
 
 export class Gather {
@@ -47,12 +45,9 @@ export class Gather {
   constructor(private readonly wire: Wire) {}
 
   readonly send: Send<Message> = async (call, connection, limitMs) => {
-    const now = performance.now();
-    if (call.attempts > 1 || now < connection.lacksBatchesUntil) {
-      return this.wire.send(call, connection, limitMs);
-    }
+    if (call.attempts > 1) return this.wire.send(call, connection, limitMs);
     const { promise: outcome, resolve } = Promise.withResolvers<Outcome>();
-    const own: Waiting = { call, deadline: now + limitMs, resolve };
+    const own: Waiting = { call, deadline: performance.now() + limitMs, resolve };
     const queue = this.#queue(connection).add(own);
     const giveUp = (reply: Outcome) => {
       queue.delete(own);
@@ -135,10 +130,8 @@ export class Gather {
       // Calls that have begun have an unknown outcome, whatever the details say.
       if (headers) return end(broken(error.details));
       const reply = failed(error, connection);
-      if (reply.result.code === "UNIMPLEMENTED") {
-        connection.lacksBatchesUntil = performance.now() + UNSUPPORTED_MS;
-      }
-      end(reply.result.hadNoEffect ? undefined : reply);
+      const { hadNoEffect, code } = reply.result;
+      end(hadNoEffect && code !== "UNIMPLEMENTED" ? undefined : reply);
     });
   }
 }

@@ -4,11 +4,10 @@ import { isDeepStrictEqual } from "node:util";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { absent, absentOrMalformed, Failure, invalid, refusal } from "./errors.js";
+import { absent, absentOrMalformed, invalid } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { JsonText, parse } from "./json.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
-import { hideInJson } from "./secrets.js";
 import {
   contentOf,
   counterOptionsOf,
@@ -223,7 +222,6 @@ export class Items {
     const isBounded = minimum !== undefined || maximum !== undefined;
     const request = {
       name: this.#client.name(accountId, collection, key),
-      // Releases before 0.5.0 know only `delta`.
       ...(isBounded ? { increment: { delta, minimum, maximum } } : { delta }),
       ...expiryOf({ ttlMs, expireTime }),
     };
@@ -250,11 +248,10 @@ export class Items {
       endKey: keyOf(endKey),
       descending,
       includeRealmItems,
-      // One item would not show the order of its page.
-      pageSize: descending && pageSize === 1 ? 2 : pageSize,
+      pageSize,
     };
     for await (const page of this.#client.pages(method.listItems, request, options)) {
-      yield* checkedPage(page.items.map(itemOf), request);
+      yield* page.items.map(itemOf);
     }
   }
 
@@ -290,20 +287,6 @@ function noItem(accountId: string, key: unknown): (error: unknown) => undefined 
   return bytes === 0 || bytes > KEY_BYTES_MAX ? absentOrMalformed("name") : absent;
 }
 
-/** An older node ignores the range and the order. */
-function checkedPage(items: Item[], { startKey, endKey, descending }: Listing): Item[] {
-  const isLess = (a: string, b: string) => Buffer.from(a).compare(Buffer.from(b)) < 0;
-  let end = endKey;
-  for (const { key } of items) {
-    if ((startKey && isLess(key, startKey)) || (end && !isLess(key, end))) {
-      const why = "ranges and descending lists need nodes of 0.5.0 or later";
-      throw refusal(new Failure("UNIMPLEMENTED", why));
-    }
-    if (descending) end = key;
-  }
-  return items;
-}
-
 const isContainer = (value: unknown): value is object =>
   typeof value === "object" && value !== null;
 
@@ -329,5 +312,5 @@ function checked(etag: string | undefined): string | undefined {
 
 function owned({ accountId, accountState, item }: v1.LookupItemResponse | v1.TakeItemResponse) {
   const isActive = accountState === v1.AccountState.ACTIVE;
-  return item && { accountId, accountState, isActive, item: hideInJson(itemOf(item)) };
+  return item && { accountId, accountState, isActive, item: itemOf(item) };
 }

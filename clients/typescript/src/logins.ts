@@ -73,7 +73,7 @@ export interface LoginRecord extends LoginOutcome {
   readonly identifierVerified: boolean;
   readonly mergedInto: string | undefined;
   readonly account: Account | undefined;
-  /** Changes whenever the account's sessions end. Empty until the upgrade to 0.6.0 is final. */
+  /** Changes whenever the account's sessions end. */
   readonly sessionStamp?: string;
   readonly credentials: StoredCredential[];
   readonly password: StoredCredential<Password> | undefined;
@@ -162,8 +162,7 @@ export class Logins {
 
   /**
    * Records a login like `succeeded`, and stores its session like `items.put`, as one change. It
-   * fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED at a
-   * node before release 0.5.0.
+   * fails with STATE_FORBIDS unless the account is active.
    */
   async complete(
     id: string,

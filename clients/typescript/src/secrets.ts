@@ -41,35 +41,14 @@ export class Secret {
   }
 }
 
-/** Marks a typed item. The symbol is shared, because a program may load both builds. */
-export const IS_ITEM = Symbol.for("holdfast.item");
-
 /**
- * JSON hides the secrets inside these messages. Release 0.3.0 had none of them. Its programs may
- * pass on the other ones as JSON, which therefore stays whole.
- */
-const HIDDEN_IN_JSON = new Set(
-  [
-    "AccountSecrets",
-    "BatchRequest",
-    "BatchResponse",
-    "KeptSession",
-    "LoginSession",
-    "LookupItemResponse",
-    "RotateSessionRequest",
-    "SlideSessionRequest",
-    "UpdateItemRequest",
-  ].map((name) => `holdfast.v1.${name}`),
-);
-
-/**
- * A replacer for logs: `JSON.stringify(value, hideSecrets)` leaves out items, and the parts of
- * messages that may have secrets. It writes a `bigint` as a string.
+ * A replacer for logs: `JSON.stringify(value, hideSecrets)` writes a `bigint` as a string. It also
+ * hides the secrets in messages that the application has built or copied.
  */
 export function hideSecrets(_key: string, value: unknown): unknown {
   if (typeof value === "bigint") return String(value);
   if (typeof value !== "object" || value === null) return value;
-  return IS_ITEM in value || WITH_SECRETS.has((value as Message).$typeName) ? "<secret>" : value;
+  return WITH_SECRETS.has((value as Message).$typeName) ? "<secret>" : value;
 }
 
 /** The `toJSON` of a value that JSON must not show. No item can store such a value. */
@@ -93,12 +72,10 @@ function shown(this: Message): string {
   return `<${this.$typeName}, which may have secrets>`;
 }
 
-/** Makes `console.log` leave out the parts of a message that may have secrets. */
-export function hideIn(type: DescMessage, message: Message, inJson = false): Message {
-  const alsoInJson = inJson || HIDDEN_IN_JSON.has(type.typeName);
+/** Makes `console.log` and JSON leave out the parts of a message that may have secrets. */
+export function hideIn(type: DescMessage, message: Message): Message {
   if (WITH_SECRETS.has(type.typeName)) {
-    Object.defineProperty(message, inspect.custom, { value: shown });
-    if (alsoInJson) hideInJson(message);
+    hideInJson(Object.defineProperty(message, inspect.custom, { value: shown }));
   }
   const fields =
     leadingToSecrets.get(type) ?? type.fields.filter((one) => hasSecrets(one.message, []));
@@ -108,7 +85,7 @@ export function hideIn(type: DescMessage, message: Message, inJson = false): Mes
     if (field.oneof) value = value.case === field.localName && value.value;
     if (!value || !field.message) continue;
     const parts = field.fieldKind === "message" ? [value] : Object.values(value);
-    for (const part of parts) hideIn(field.message, part, alsoInJson);
+    for (const part of parts) hideIn(field.message, part);
   }
   return message;
 }

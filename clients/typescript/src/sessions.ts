@@ -7,7 +7,7 @@ import { type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { absent, Failure, HoldfastError, refusal } from "./errors.js";
+import { absent, Failure, HoldfastError, refusal, SERVER_TOO_OLD, serverTooOld } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { ANY_ACCOUNT } from "./items.js";
 import {
@@ -19,23 +19,12 @@ import {
   type Proof,
 } from "./logins.js";
 import { warn } from "./observe.js";
-import { hideInJson, Secret } from "./secrets.js";
-import {
-  type Account,
-  accountOf,
-  contentOf,
-  type Item,
-  itemOf,
-  optionsOf,
-  ttlOf,
-} from "./values.js";
+import { Secret } from "./secrets.js";
+import { type Account, accountOf, contentOf, type Item, itemOf, optionsOf } from "./values.js";
 
 const TOKEN_BYTES = 32;
 /** How long a check waits for its slide. */
 const SLIDE_TIMEOUT_MS = 1_000;
-/** With a node of 0.6.0, a session in use is extended this often in its lifetime. */
-const EXTENSIONS = 10;
-const NOT_FINAL = "the upgrade to 0.7.0 is not final";
 
 /** Any text, or nothing for a missing cookie. */
 type Token = Secret | string | null | undefined;
@@ -67,8 +56,8 @@ export interface CheckedSession {
   readonly item: Item;
   /** Nothing unless `withAccount` has asked for it. */
   readonly account: Account | undefined;
-  /** As in `ListedSession`. Nothing until the upgrade to 0.7.0 is final. */
-  readonly id?: string;
+  /** As in `ListedSession`. */
+  readonly id: string;
 }
 
 /** One of a person's devices. Nothing in it lets anyone in. */
@@ -106,11 +95,7 @@ export class Sessions {
     options: BeginOptions = {},
   ): Promise<BegunSession> {
     const { accountId, sessionStamp } = record;
-    if (!sessionStamp) {
-      const why = "the login record has no session stamp: the upgrade to 0.6.0 is not final";
-      const details = { reason: "UPGRADE_UNFINISHED", neverSent: true };
-      throw refusal(new Failure("FAILED_PRECONDITION", why, details));
-    }
+    if (!sessionStamp) throw serverTooOld("the login record has no session stamp");
     const token = newToken();
     const key = keyOfToken(token);
     const login = await this.#client.logins.complete(
@@ -143,43 +128,33 @@ export class Sessions {
     const { lookupItem } = v1.ItemService.method;
     const found = await this.#client.call(lookupItem, request, options).catch(absent);
     if (!found?.item) return undefined;
-    if (!found.isSession) {
-      // No ban would end such an item.
-      const why = `the collection ${this.#collection} is not declared with --sessions`;
-      throw refusal(new Failure("FAILED_PRECONDITION", why));
-    }
+    // No ban would end an item of another collection.
+    if (!found.isSession) throw this.#notDeclared();
+    // A server that sends no ID would also ignore the `keptSession` of a later request.
+    const id = found.item.session?.id;
+    if (!id) throw serverTooOld("the session has no ID");
     if (slide) await this.#slide(found.item, found.checkTime).catch(warnOfSlide);
     return {
-      id: found.item.session?.id || undefined,
+      id,
       accountId: found.accountId,
       accountState: found.accountState,
-      item: hideInJson(itemOf(found.item)),
+      item: itemOf(found.item),
       account: found.account && accountOf(found.account),
     };
   }
 
   /** Slides a session if that is due, and updates its item. */
   async #slide(item: v1.Item, checkTime: Timestamp | undefined): Promise<void> {
-    const [client, { name, etag }, { method }] = [this.#client, item, v1.ItemService];
-    const timeoutMs = Math.min(client.config.timeoutMs ?? SLIDE_TIMEOUT_MS, SLIDE_TIMEOUT_MS);
-    if (item.session) {
-      if (msOf(checkTime) < msOf(item.session.slideTime)) return;
-      try {
-        const request = { name, etag, checkTime };
-        item.expireTime = (
-          await client.call(method.slideSession, request, { timeoutMs })
-        ).expireTime;
-        return;
-      } catch (error) {
-        if (!(error instanceof HoldfastError && error.code === "UNIMPLEMENTED")) throw error;
-      }
-    }
-    // The node or its leader still runs 0.6.0.
-    const ttlMs = msOf(item.expireTime) - msOf(item.updateTime);
-    if (Date.now() < msOf(item.updateTime) + ttlMs / EXTENSIONS) return;
-    const request = { name, etag, ttl: ttlOf(ttlMs) };
-    const updated = await client.call(method.updateItem, request, { timeoutMs });
-    [item.etag, item.expireTime] = [updated.etag, updated.expireTime];
+    if (msOf(checkTime) < msOf(item.session?.slideTime)) return;
+    const timeoutMs = Math.min(this.#client.config.timeoutMs ?? SLIDE_TIMEOUT_MS, SLIDE_TIMEOUT_MS);
+    const request = { name: item.name, etag: item.etag, checkTime };
+    const { slideSession } = v1.ItemService.method;
+    item.expireTime = (await this.#client.call(slideSession, request, { timeoutMs })).expireTime;
+  }
+
+  #notDeclared(): HoldfastError {
+    const why = `the collection ${this.#collection} is not declared with --sessions`;
+    return refusal(new Failure("FAILED_PRECONDITION", `${why}. If it is, ${SERVER_TOO_OLD}`));
   }
 
   /**
@@ -217,10 +192,7 @@ export class Sessions {
   }
 
   #listed(item: v1.Item): ListedSession {
-    if (!item.session?.id) {
-      const why = `the collection ${this.#collection} is not declared with --sessions, or ${NOT_FINAL}`;
-      throw refusal(new Failure("FAILED_PRECONDITION", why));
-    }
+    if (!item.session?.id) throw this.#notDeclared();
     return {
       id: item.session.id,
       startTime: new Date(msOf(item.session.startTime)),
@@ -247,11 +219,6 @@ export class Sessions {
       signal: options.signal,
     });
     if (!session) return false;
-    if (!session.id) {
-      // A node of 0.6.0 would end this session, too.
-      const details = { reason: "UPGRADE_UNFINISHED", neverSent: true };
-      throw refusal(new Failure("FAILED_PRECONDITION", NOT_FINAL, details));
-    }
     const request = { name: this.#client.name(session.accountId), keptSession: this.kept(token) };
     const { endSessions } = v1.LifecycleService.method;
     return (await this.#client.call(endSessions, request, options).catch(absent)) !== undefined;
@@ -286,7 +253,7 @@ export class Sessions {
   /**
    * Checks the session, and names it for the option `keep` of a change of credentials. The session
    * outlives that change. Both calls throw ITEM_NOT_FOUND if it has ended, so a thief cannot
-   * overwrite the owner's reset. The upgrade to 0.7.0 must be final.
+   * overwrite the owner's reset.
    */
   async required(
     token: Token,
@@ -296,11 +263,6 @@ export class Sessions {
     if (!session) {
       const details = { reason: "ITEM_NOT_FOUND", neverSent: true };
       throw refusal(new Failure("NOT_FOUND", "the session has ended", details));
-    }
-    if (!session.id) {
-      // A node of 0.6.0 would ignore the requirement.
-      const details = { reason: "UPGRADE_UNFINISHED", neverSent: true };
-      throw refusal(new Failure("FAILED_PRECONDITION", NOT_FINAL, details));
     }
     return { ...this.kept(token), required: true };
   }

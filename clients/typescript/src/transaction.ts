@@ -182,7 +182,7 @@ export class Transaction {
         ({ expected }) => expected.case !== "exists" || expected.value,
       );
     }
-    // Release 0.3.0 knows only the form for one account.
+    // In the form for one account, an error names its field without `parts[0]`.
     const request =
       parts.length === 1 && !this.#creates
         ? { ...parts[0], $typeName: undefined }

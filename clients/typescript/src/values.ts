@@ -12,7 +12,7 @@ import {
 import { check } from "./config.js";
 import * as v1 from "./gen/v1.js";
 import { isPlain, parse, stringify } from "./json.js";
-import { IS_ITEM, Secret } from "./secrets.js";
+import { hideInJson, Secret } from "./secrets.js";
 
 /** The value of an attribute. A `bigint` is a 64-bit integer, and a `number` is a double. */
 export type Value = string | bigint | number | boolean | Uint8Array | Date | string[];
@@ -132,8 +132,8 @@ export function itemOf({
   if (value.case === "json") Object.defineProperty(item, "json", { value: value.value });
   Object.defineProperty(item, "accountId", { value: name.split("/")[3] });
   Object.defineProperty(item, "collection", { value: name.split("/")[5] });
-  Object.defineProperty(item, IS_ITEM, { value: true });
-  // Keys and values may be tokens, and so must stay out of `console.log`.
+  // Keys and values may be tokens, and so must stay out of `console.log` and JSON.
+  hideInJson(item);
   return Object.defineProperty(item, inspect.custom, { value: () => `Item { etag: '${etag}' }` });
 }
 

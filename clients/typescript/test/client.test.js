@@ -209,7 +209,7 @@ test("errors name their cause", async (t) => {
   const elsewhere = new Client({ ...client.config, realm: "absent" });
   await assert.rejects(elsewhere.accounts.get("ada"), { reason: "REALM_NOT_FOUND" });
   const wrongPort = new Client({ endpoints: client.config.adminEndpoints });
-  await assert.rejects(wrongPort.accounts.get("ada"), /wrong port, or an older release/);
+  await assert.rejects(wrongPort.accounts.get("ada"), /If the port is right, the server is older/);
   await assert.rejects(wrongPort.call(v1.RealmService.method.listRealms, {}), /adminEndpoints/);
   wrongPort.close();
   await assert.rejects(wrongPort.accounts.get("ada"), /closed/);

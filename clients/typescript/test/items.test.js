@@ -115,7 +115,7 @@ test("one session ends, or all", async (t) => {
   assert.equal(await first(), undefined);
 });
 
-test("JSON hides a session, and a replacer hides what release 0.3.0 has shown", async (t) => {
+test("JSON hides every item, and a replacer also hides a copy", async (t) => {
   const client = await start(t);
   const { items } = client;
   const { getItem, lookupItem } = v1.ItemService.method;
@@ -126,18 +126,13 @@ test("JSON hides a session, and a replacer hides what release 0.3.0 has shown", 
     collection: "sessions",
     key: "hush",
   });
-  for (const hidden of [found, raw]) {
+  const item = await items.get("ada", "sessions", "hush");
+  const response = await client.call(getItem, { name: client.name("ada", "sessions", "hush") });
+  for (const hidden of [found, raw, { item }, response]) {
     assert.equal(JSON.parse(JSON.stringify(hidden)).item, "<secret>");
     await assert.rejects(items.put(...a, hidden?.item), /JSON hides/);
   }
-  const item = await items.get("ada", "sessions", "hush");
-  const response = await client.call(getItem, { name: client.name("ada", "sessions", "hush") });
-  /** @type {(key: string, value: unknown) => unknown} */
-  const digits = (_, value) => (typeof value === "bigint" ? String(value) : value);
-  for (const whole of [item, response]) {
-    assert.match(JSON.stringify(whole, digits), /hush/);
-    assert.doesNotMatch(JSON.stringify({ whole }, hideSecrets), /hush/);
-  }
+  assert.doesNotMatch(JSON.stringify(structuredClone(response), hideSecrets), /hush/);
   assert.equal(JSON.stringify([1n, null, { item }], hideSecrets), '["1",null,{"item":"<secret>"}]');
 });
 
@@ -290,15 +285,6 @@ test("a list has a range and an order, or fails", async (t) => {
   assert.deepEqual(await keys({ descending: true, pageSize: 1 }), [...all].reverse());
   assert.deepEqual(await keys({}, "-"), []);
   assert.deepEqual(await keys({ includeRealmItems: true }, "-"), all);
-
-  const pages = client.pages.bind(client);
-  /** @type {(method: unknown, asked: any) => any} */
-  const older = (_, { parent, pageSize }) =>
-    pages(v1.ItemService.method.listItems, { parent, pageSize });
-  client.pages = older;
-  for (const listing of [{ startKey: "b" }, { endKey: "b" }, { descending: true, pageSize: 1 }]) {
-    await assert.rejects(items.list(NO_ACCOUNT, "codes", listing).next(), /need nodes of/);
-  }
 });
 
 test("a code is used exactly when its account is created", async (t) => {

@@ -171,11 +171,20 @@ describe("networks", { concurrency: true }, () => {
     for (const id of "ab") await assert.rejects(accounts.get(id), { name: "UnavailableError" });
   });
 
-  for (const [kind, batches, isRepeated] of [
-    ["passed", 2, false],
-    ["unknown", 1, false],
-    ["broken", 2, true],
-    ["cut short", 2, true],
+  test("a server without batches is too old", async (t) => {
+    const { node, through } = await start(t);
+    const own = await standIn(t, node);
+    own.batches = "unknown";
+    const { accounts } = through(own);
+    const refused = (id) => assert.rejects(accounts.get(id), /upgrade the servers first/);
+    await Promise.all(["a", "b"].map(refused));
+    assert.deepEqual(own.seen, []);
+  });
+
+  for (const [kind, isRepeated] of [
+    ["passed", false],
+    ["broken", true],
+    ["cut short", true],
   ]) {
     test(`each call takes effect once if batches are ${kind}`, async (t) => {
       const { node, through } = await start(t);
@@ -188,7 +197,7 @@ describe("networks", { concurrency: true }, () => {
         );
         assert.equal(made.map((one) => one.id).join(""), round);
       }
-      assert.deepEqual([own.batchCount, codes.has("UNAVAILABLE")], [batches, isRepeated]);
+      assert.deepEqual([own.batchCount, codes.has("UNAVAILABLE")], [2, isRepeated]);
     });
   }
 

@@ -69,7 +69,7 @@ export async function standIn(t, node, advertised = "") {
   const far = new Client(node, credentials.createInsecure(), { "grpc.enable_http_proxy": 0 });
   const server = new Server();
   const state = { address: "", hasQuorum: true, seen: [], batches: "passed", batchCount: 0 };
-  // Batches are "unknown" in release 0.3.0. Those that are "broken" or "cut short" take effect.
+  // Batches are "unknown" to an old server. Those that are "broken" or "cut short" take effect.
   const batch = "/holdfast.v1.BatchService/Batch";
   const carry = (call) => {
     state.batchCount++;

@@ -78,7 +78,6 @@ test("each step is one call", async (t) => {
   const counted = new Client({ ...client.config, onAttempt: (one) => methods.push(one.method) });
   t.after(() => counted.close());
   const [web, record] = [counted.sessions("web"), await read()];
-  await assert.rejects(web.begin({ ...record, sessionStamp: "" }, "google", 1), /is not final/);
   const { token } = await web.begin(record, "google", Uint8Array.of(255));
   assert.deepEqual((await web.check(token, { withAccount: true }))?.item.value, Uint8Array.of(255));
   await web.extend(token, DAY_MS);
@@ -206,11 +205,33 @@ test("a rehash ends nothing", async (t) => {
   );
   await assert.rejects(credentials.rehash(before, OLD), /ETAG_MISMATCH/);
   await codes.redeem("ada", v1.CodePurpose.SET_PASSWORD, code.value, { passwordHash: OLD });
+});
 
-  // Without a stamp it is a plain replacement, which every release accepts.
-  const later = await logIn();
-  await credentials.rehash({ ...(await read()), sessionStamp: "" }, NEW);
-  assert.equal(await web.check(later), undefined);
+test("an older server is refused", async (t) => {
+  const { client, web, read, logIn } = await start(t);
+  const [token, withoutStamp] = [await logIn(), { ...(await read()), sessionStamp: "" }];
+  const call = client.call.bind(client);
+  /** @type {string[]} */
+  const sent = [];
+  /** @type {(method: any, request: any) => Promise<any>} */
+  const withoutSessionIds = async (method, request) => {
+    sent.push(method.name);
+    /** @type {any} */
+    const response = await call(method, request);
+    response.item.session = undefined;
+    return response;
+  };
+  client.call = withoutSessionIds;
+  for (const step of [
+    () => web.begin(withoutStamp, "google", 1),
+    () => client.credentials.rehash(withoutStamp, NEW),
+    () => web.check(token, { slide: true }),
+    () => web.endOthers(token),
+    () => web.required(token),
+  ]) {
+    await assert.rejects(step, /older than this library; upgrade the servers first/);
+  }
+  assert.deepEqual(sent, ["LookupItem", "LookupItem", "LookupItem"]);
 });
 
 test("devices are listed, rotated and ended", async (t) => {

@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
 import { test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { JsonText, v1 } from "holdfast-client";
 import { testClient } from "holdfast-client/testing";
@@ -93,9 +92,4 @@ test("CommonJS loads the package, and sloppy code loses no edit", async (t) => {
       .then(() => accounts.update("ada", (it) => { it.email = "a@example.com"; }))
       .catch((error) => console.log(require.resolve("holdfast-client"), error.message));`;
   assert.match(await run(await testClient(t), "-e", program), /cjs.index\.js .*`email`/);
-});
-
-test("a program of release 0.3.0 still works", async (t) => {
-  const program = fileURLToPath(new URL("program-0.3.0.js", import.meta.url));
-  assert.equal(await run(await testClient(t, things), program), "done\n");
 });

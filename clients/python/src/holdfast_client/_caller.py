@@ -237,7 +237,6 @@ class Caller:
             if not self.channels.closed:
                 nearby.learn((await self.unary(call)).nodes)
         except HoldfastError as error:
-            # An older node does not have the method.
             log.debug("the list of near nodes stays as it is: %s", error)
 
     def _in_background(self, options: Options) -> Call:

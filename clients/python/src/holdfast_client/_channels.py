@@ -40,7 +40,6 @@ class Connection:
         self.address, self.channel = address, channel
         self.opened_at = time.monotonic()
         self.rpcs: set[Any] = set()
-        self.lacks_batches_until = 0.0
 
     def close(self) -> None:
         with _forks.lock:

@@ -4,7 +4,7 @@ from typing import Any, Unpack
 
 from . import v1
 from ._calls import Call, Options
-from ._errors import HoldfastError
+from ._errors import HoldfastError, server_too_old
 from ._factors import Factor, Password, StoredCredential, credential_of, message_of
 from ._logins import LoginRecord
 from ._secrets import Secret
@@ -69,15 +69,15 @@ class AsyncCredentials(Typed):
     ) -> None:
         """Stores another hash of the record's password, unless that has changed.
 
-        It ends no session and no code, once the upgrade to 0.6.0 is final. Record the login first,
-        because this changes the etag.
+        It ends no session and no code. Record the login first, because this changes the etag.
         """
         if not (old := record.password):
             raise ValueError("the login record has no password")
+        if not record.session_stamp:
+            # Such a server would ignore `same_password`.
+            raise server_too_old("the login record has no session stamp")
         new = message_of(Password(hash), old.display_name)
-        # A cluster that gives no stamp would refuse `same_password`.
-        same = bool(record.session_stamp)
-        await self._replace(record.account_id, old.id, old.etag, new, options, same_password=same)
+        await self._replace(record.account_id, old.id, old.etag, new, options, same_password=True)
 
     async def rename(
         self, id: str, credential_id: str, display_name: str, **options: Unpack[Options]

@@ -20,6 +20,7 @@ _NEVER_HANDLED = {Code.UNIMPLEMENTED, Code.UNAUTHENTICATED, Code.PERMISSION_DENI
 # gRPC says only in words that it had no connection on which to send the request.
 _NEVER_SENT = ("failed to connect to all addresses", "errors resolving", "DNS resolution failed")
 _TLS_NEEDED = "this port needs TLS"
+SERVER_TOO_OLD = "the server is older than this library; upgrade the servers first"
 
 
 @dataclass(frozen=True)
@@ -43,7 +44,8 @@ class Failure:
             if not (detail.Unpack(info) or detail.Unpack(bad)) and detail.Unpack(retry):
                 retry_after = retry.retry_delay.ToNanoseconds() / 1e9
         if code == Code.UNIMPLEMENTED:
-            message = f"{address} lacks this method (a wrong port, or an older release): {message}"
+            lack = f"{address} lacks this method" + (f" ({message})" if message else "")
+            message = f"{lack}. If the port is right, {SERVER_TOO_OLD}"
         if info.domain != "holdfast.v1":
             if _TLS_NEEDED in message:
                 code = Code.PERMISSION_DENIED
@@ -176,6 +178,11 @@ def refusal(failure: Failure) -> HoldfastError:
     """The error of a call that had no effect."""
     other = UnavailableError if failure.may_pass else HoldfastError
     return _TYPES.get(failure.code, other)(failure)
+
+
+def server_too_old(lack: str) -> HoldfastError:
+    """The error for a response that lacks a field which every supported server sets."""
+    return refusal(Failure(Code.UNIMPLEMENTED, f"{lack}: {SERVER_TOO_OLD}", never_sent=True))
 
 
 def invalid(name: str, why: str) -> HoldfastError:

@@ -27,8 +27,6 @@ from ._wire import LEADER, Reply, Wire, from_thread, resolve
 BATCH_CALLS_MAX = 100
 # A larger request is sent alone. So a full batch is within the lowest limit that a node can have.
 _REQUEST_BYTES_MAX = 4 << 10
-# How long a node that lacks the method gets single calls. It may be upgraded by then.
-_UNSUPPORTED_S = 60
 _CODES = {code.value[0]: code for code in Code}
 
 
@@ -40,7 +38,7 @@ class _Waiting(NamedTuple):
 
 
 def fits_in_batch(call: Call) -> bool:
-    """Whether a batch can carry the call, if its node knows batches."""
+    """Whether a batch can carry the call."""
     return call.method.rules.batchable and call.request.ByteSize() <= _REQUEST_BYTES_MAX
 
 
@@ -50,11 +48,10 @@ class Gather:
         self._waiting: dict[Connection, list[_Waiting]] = {}
 
     async def send(self, call: Call, connection: Connection, limit: float) -> Reply:
-        now = time.monotonic()
-        if call.attempts > 1 or now < connection.lacks_batches_until:
+        if call.attempts > 1:
             return await self._wire.send(call, connection, limit)
         loop = asyncio.get_running_loop()
-        own = _Waiting(call, now + limit, loop.create_future())
+        own = _Waiting(call, time.monotonic() + limit, loop.create_future())
         if connection not in self._waiting:
             self._waiting[connection] = []
             loop.call_soon(self._flush, connection)
@@ -154,9 +151,9 @@ class _Batch:
 
     def _refused(self, error: grpc.RpcError) -> Reply | None:
         reply = Reply.of_error(error, self._connection.address)
-        if reply.result.code == Code.UNIMPLEMENTED:
-            self._connection.lacks_batches_until = time.monotonic() + _UNSUPPORTED_S
-        return None if reply.result.had_no_effect else reply
+        if reply.result.had_no_effect and reply.result.code != Code.UNIMPLEMENTED:
+            return None
+        return reply
 
 
 def _expire(waiting: _Waiting, connection: Connection) -> None:

@@ -4,11 +4,9 @@ from collections.abc import AsyncGenerator, Callable
 from datetime import datetime, timedelta
 from typing import Any, Unpack
 
-from grpc import StatusCode as Code
-
 from . import _json, v1
 from ._calls import Options
-from ._errors import ConflictError, Failure, NotFoundError, invalid, refusal
+from ._errors import ConflictError, NotFoundError, invalid
 from ._typed import Rounds, Typed, awaited, found
 from ._values import Item, OwnedItem, content_of, expiry_of, key_of
 
@@ -198,7 +196,6 @@ class AsyncItems(Typed):
         name = self._client.name(account_id, collection, key)
         request = v1.IncrementItemRequest(name=name, **expiry_of(ttl, expire_time))
         if minimum is None and maximum is None:
-            # Releases before 0.5.0 know only this form.
             request.delta = delta
         else:
             request.increment.CopyFrom(
@@ -230,11 +227,9 @@ class AsyncItems(Typed):
             end_key=key_of(end_key),
             descending=descending,
             include_realm_items=include_realm_items,
-            # One item would not show the order of its page.
-            page_size=2 if descending and page_size == 1 else page_size,
+            page_size=page_size,
         )
         async for page in self._client.pages(request, **options):
-            _check_page(request, page)
             for item in page.items:
                 yield Item.of(item)
 
@@ -275,17 +270,6 @@ def _malformed(name: str) -> str:
         case [_, _, _, "-", _, _, _, key] if not 0 < len(key.encode()) <= _KEY_BYTES_MAX:
             return "name"
     return ""
-
-
-def _check_page(request: v1.ListItemsRequest, page: v1.ListItemsResponse) -> None:
-    """An older node ignores the range and the order."""
-    end = request.end_key
-    for item in page.items:
-        key = item.name.split("/", 7)[7]
-        if key < request.start_key or (end and key >= end):
-            why = "ranges and descending lists need nodes of 0.5.0 or later"
-            raise refusal(Failure(Code.UNIMPLEMENTED, why))
-        end = key if request.descending else end
 
 
 def _is_by_chance(read: Item, returned: object) -> bool:

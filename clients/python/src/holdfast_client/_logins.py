@@ -82,7 +82,7 @@ class LoginRecord(LoginOutcome):
     credentials: list[StoredCredential[Factor | None]]
     account: Account | None
     session_stamp: str = ""
-    """Changes whenever the account's sessions end. Empty until the upgrade to 0.6.0 is final."""
+    """Changes whenever the account's sessions end."""
 
     @property
     def password(self) -> StoredCredential[Password] | None:
@@ -203,8 +203,8 @@ class AsyncLogins(Typed):
         """Records a login like `succeeded`, and stores its session like `items.put`, as one change.
 
         `password` is the one that matched beside another factor. The call fails if it has changed.
-        It fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED
-        at a node before release 0.5.0. A collection of sessions needs the record's `session_stamp`.
+        It fails with STATE_FORBIDS unless the account is active. A collection of sessions needs
+        the record's `session_stamp`.
         """
         beside = _fields_of(Proof.password(password)) if password else {}
         session = content_of(value) | expiry_of(ttl, expire_time)

@@ -11,7 +11,7 @@ from grpc import StatusCode as Code
 
 from . import v1
 from ._calls import Options
-from ._errors import Failure, HoldfastError, refusal
+from ._errors import SERVER_TOO_OLD, Failure, HoldfastError, refusal, server_too_old
 from ._factors import Password, StoredCredential
 from ._items import ANY_ACCOUNT
 from ._logins import CompletedLogin, LoginRecord, Proof, paths_of
@@ -24,9 +24,6 @@ lazy from ._async import AsyncClient
 _TOKEN_BYTES = 32
 # How long a check waits for its slide.
 _SLIDE_TIMEOUT_S = 1.0
-# With a node of 0.6.0, a session in use is extended this often in its lifetime.
-_EXTENSIONS = 10
-_NOT_FINAL = "the upgrade to 0.7.0 is not final"
 # None is a value: JSON's null.
 _UNCHANGED: Any = object()
 
@@ -50,7 +47,7 @@ class CheckedSession:
     account: Account | None
     """None unless `with_account` has asked for it."""
     id: str = ""
-    """As in `ListedSession`. Empty until the upgrade to 0.7.0 is final."""
+    """As in `ListedSession`."""
 
 
 @dataclass(frozen=True)
@@ -90,9 +87,7 @@ class AsyncSessions(Typed):
         unknown outcome nobody has the token, so the person must log in again.
         """
         if not record.session_stamp:
-            why = "the login record has no session stamp: the upgrade to 0.6.0 is not final"
-            code, reason = Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED"
-            raise refusal(Failure(code, why, reason, never_sent=True))
+            raise server_too_old("the login record has no session stamp")
         token = Secret(secrets.token_urlsafe(_TOKEN_BYTES))
         login = await self._client.logins.complete(
             record.account_id,
@@ -134,8 +129,10 @@ class AsyncSessions(Typed):
             return None
         if not response.is_session:
             # No ban would end such an item.
-            why = f"the collection {self._collection} is not declared with --sessions"
-            raise refusal(Failure(Code.FAILED_PRECONDITION, why))
+            raise self._not_declared()
+        if not response.item.session.id:
+            # Such a server would also ignore the `kept_session` of a later request.
+            raise server_too_old("the session has no ID")
         account = Account.of(response.account) if response.HasField("account") else None
         if slide:
             try:
@@ -149,27 +146,16 @@ class AsyncSessions(Typed):
 
     async def _slide(self, checked: v1.LookupItemResponse) -> None:
         """Slides a session if that is due, and updates its item in `checked`."""
-        item, client = checked.item, self._client
+        item, time, client = checked.item, checked.check_time, self._client
+        if time.ToNanoseconds() < item.session.slide_time.ToNanoseconds():
+            return
         timeout = min(client.config.timeout or _SLIDE_TIMEOUT_S, _SLIDE_TIMEOUT_S)
-        if item.HasField("session"):
-            if checked.check_time.ToNanoseconds() < item.session.slide_time.ToNanoseconds():
-                return
-            time = checked.check_time
-            slide = v1.SlideSessionRequest(name=item.name, etag=item.etag, check_time=time)
-            try:
-                item.expire_time.CopyFrom((await client.call(slide, timeout=timeout)).expire_time)
-                return
-            except HoldfastError as error:
-                if error.code != Code.UNIMPLEMENTED:
-                    raise
-        # The node or its leader still runs 0.6.0.
-        written = item.update_time.ToDatetime(UTC)
-        ttl = item.expire_time.ToDatetime(UTC) - written
-        if datetime.now(UTC) >= written + ttl / _EXTENSIONS:
-            update = v1.UpdateItemRequest(name=item.name, etag=item.etag, ttl=ttl)
-            updated = await client.call(update, timeout=timeout)
-            item.etag = updated.etag
-            item.expire_time.CopyFrom(updated.expire_time)
+        slide = v1.SlideSessionRequest(name=item.name, etag=item.etag, check_time=time)
+        item.expire_time.CopyFrom((await client.call(slide, timeout=timeout)).expire_time)
+
+    def _not_declared(self) -> HoldfastError:
+        why = f"the collection {self._collection} is not declared with --sessions"
+        return refusal(Failure(Code.FAILED_PRECONDITION, f"{why}. If it is, {SERVER_TOO_OLD}"))
 
     async def rotate(
         self, token: Secret | str | None, *, value: Any = _UNCHANGED, **options: Unpack[Options]
@@ -197,8 +183,7 @@ class AsyncSessions(Typed):
 
     def _listed(self, item: v1.Item) -> ListedSession:
         if not item.session.id:
-            why = f"the collection {self._collection} is not declared with --sessions, "
-            raise refusal(Failure(Code.FAILED_PRECONDITION, why + f"or {_NOT_FINAL}"))
+            raise self._not_declared()
         return ListedSession(
             item.session.id,
             item.session.start_time.ToDatetime(UTC),
@@ -221,10 +206,6 @@ class AsyncSessions(Typed):
         session = await self.check(token)
         if not session:
             return False
-        if not session.id:
-            # A node of 0.6.0 would end this session, too.
-            code, reason = Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED"
-            raise refusal(Failure(code, _NOT_FINAL, reason, never_sent=True))
         name = self._client.name(session.account_id)
         request = v1.EndSessionsRequest(name=name, kept_session=self.kept(token))
         return await found(self._client.call(request, **options)) is not None
@@ -258,16 +239,11 @@ class AsyncSessions(Typed):
         """Checks the session, and names it for the option `keep` of a change of credentials.
 
         The session outlives that change. Both calls raise ITEM_NOT_FOUND if it has ended, so a
-        thief cannot overwrite the owner's reset. The upgrade to 0.7.0 must be final.
+        thief cannot overwrite the owner's reset.
         """
-        session = await self.check(token, **options)
-        if not session:
+        if not await self.check(token, **options):
             why = "the session has ended"
             raise refusal(Failure(Code.NOT_FOUND, why, "ITEM_NOT_FOUND", never_sent=True))
-        if not session.id:
-            # A node of 0.6.0 would ignore the requirement.
-            code, reason = Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED"
-            raise refusal(Failure(code, _NOT_FINAL, reason, never_sent=True))
         return v1.KeptSession(collection=self._collection, key=_key_of(token), required=True)
 
     def kept(self, token: Secret | str | None) -> v1.KeptSession:

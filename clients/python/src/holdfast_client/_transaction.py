@@ -208,7 +208,7 @@ class Steps:
                 part.ClearField("conditions")
                 part.conditions.extend(kept)
         if len(parts) == 1 and not self._creates:
-            # Release 0.3.0 knows only this form.
+            # In this form, an error names its field without `parts[0]`.
             request = v1.TransactRequest(**_fields(parts[0]))
         else:
             request = v1.TransactRequest(parent=self._client.realm, parts=parts)
