@@ -1,10 +1,12 @@
 //! `holdfast cluster upgrade`
 
+pub(super) mod floor;
 pub(super) mod next;
 
 use std::time::Duration;
 
 use clap::Args;
+use floor::{BelowFloor, Remedy};
 use holdfast_client::v1;
 use holdfast_formats::json::{time, time_text};
 use next::{NextRestart, Release, RestartFilter};
@@ -12,7 +14,7 @@ use prost_types::Timestamp;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::nodes;
+use super::nodes::{self, NodeReport};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output;
@@ -35,6 +37,9 @@ const CLOCK_SKEW_S_MAX: i64 = 10;
 ///
 /// An upgrade can be rolled back until it is finalized: with --finalize, or automatically after the
 /// time in the setting automation.finalize_upgrade_after_s.
+///
+/// A rolling upgrade works only from the previous release, once the upgrade to that release is
+/// finalized. For an older cluster, the command exits with code 4, and says what to do instead.
 #[derive(Debug, Args)]
 pub(crate) struct Upgrade {
     /// Restart every node that started before this time, whatever its release is. Use it to reboot
@@ -71,6 +76,7 @@ pub(super) async fn run(upgrade: &Upgrade, global: &Global) -> Result<(), Failur
     let mut told = String::new();
     loop {
         let found = nodes::query_all_statuses(&client, &asking).await?;
+        floor::check(&found)?;
         let due = match upgrade.started_before {
             Some(time) => RestartFilter::StartedBefore(time),
             None => RestartFilter::OlderThan(next::newest_release(&found).max(Release::current_binary())),
@@ -131,8 +137,9 @@ fn print_restarts_complete(global: &Global, leader: Option<&v1::ShardStatus>) ->
             (_, None) => "for now".to_owned(),
         };
         format!(
-            "no node is left to restart. You can go back to the earlier release {undo}; `holdfast cluster \
-             upgrade --finalize` finishes the upgrade now"
+            "no node is left to restart. You can go back to the release with feature level {} {undo}, but to \
+             no older one; `holdfast cluster upgrade --finalize` finishes the upgrade now",
+            shard.feature_level
         )
     })
 }
@@ -140,15 +147,7 @@ fn print_restarts_complete(global: &Global, leader: Option<&v1::ShardStatus>) ->
 /// Makes the upgrade final.
 async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
     let client = global.client()?;
-    let found = nodes::query_all_statuses(&client, global).await?;
-    // Compare the nodes' releases in this command, because a leader with the old release would not
-    // know that there is a newer one.
-    if let Some(node_id) = next::find_outdated_node(&found, &next::newest_release(&found)) {
-        return Err(
-            Failure::new(Exit::Conflict, format!("node {node_id} runs an older release"))
-                .hint("upgrade it first; `holdfast cluster upgrade` says when it can be restarted"),
-        );
-    }
+    check_finalization(&nodes::query_all_statuses(&client, global).await?)?;
     let request = v1::FinalizeUpgradeRequest {
         context: upgrade.why.request_context(),
     };
@@ -160,4 +159,47 @@ async fn finalize(upgrade: &Upgrade, global: &Global) -> Result<(), Failure> {
         format!("the upgrade is final: the cluster has feature level {level}")
     })
     .map_err(|failure| failure.after_successful_change("the upgrade is final"))
+}
+
+/// Fails if the nodes' releases do not allow finalizing an upgrade. This command compares them,
+/// because a leader with the old release would not know that there is a newer one.
+fn check_finalization(found: &[NodeReport]) -> Result<(), Failure> {
+    // The upgrade to the previous release comes first. A node that already runs this release
+    // becomes ready through it.
+    if BelowFloor::find(found).is_some_and(|below| below.remedy == Remedy::Finalize) {
+        return Ok(());
+    }
+    floor::check(found)?;
+    match next::find_outdated_node(found, &next::newest_release(found)) {
+        Some(node_id) => Err(
+            Failure::new(Exit::Conflict, format!("node {node_id} runs an older release"))
+                .hint("upgrade it first; `holdfast cluster upgrade` says when it can be restarted"),
+        ),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_types::{FEATURE_LEVEL, LEVEL_MIN};
+
+    use super::floor::tests::nodes;
+    use super::*;
+
+    #[test]
+    fn only_the_upgrade_to_the_previous_release_is_finalized_beside_a_newer_node() {
+        let check = |supported: [u32; 2], level| {
+            check_finalization(&nodes(&supported.map(|one| (one, level)))).map_err(|failure| failure.message)
+        };
+        let below = LEVEL_MIN - 1;
+        assert_eq!(check([LEVEL_MIN, LEVEL_MIN], below), Ok(()));
+        assert_eq!(check([FEATURE_LEVEL, LEVEL_MIN], below), Ok(()));
+        assert_eq!(check([FEATURE_LEVEL, FEATURE_LEVEL], LEVEL_MIN), Ok(()));
+        assert_eq!(
+            check([FEATURE_LEVEL, LEVEL_MIN], LEVEL_MIN),
+            Err("node 2 runs an older release".to_owned())
+        );
+        let refusal = check([below, below], below - 1).unwrap_err();
+        assert!(refusal.contains("node 1 is too old"), "{refusal}");
+    }
 }

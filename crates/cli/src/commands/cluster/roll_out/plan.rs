@@ -13,6 +13,7 @@ use holdfast_client::v1;
 use super::kubernetes::{Pod, transient_failure};
 use crate::commands::cluster::membership::members;
 use crate::commands::cluster::nodes::NodeReport;
+use crate::commands::cluster::upgrade::floor::{self, BelowFloor, Remedy};
 use crate::commands::cluster::upgrade::next::{self, NextRestart, RestartFilter, has_leader_contact};
 use crate::terminal::exit::{Exit, Failure};
 
@@ -69,6 +70,13 @@ impl ClusterView {
             return Err(Failure::new(Exit::Conflict, why).hint(
                 "delete its stateful set if the values have no such group, and run the command again",
             ));
+        }
+        // Replace no pod below the floor. Even if no old node responds, an outdated pod may hold
+        // one, and a majority of new nodes would make the upgrade final.
+        if let Some(below) = BelowFloor::find(&self.found)
+            && (below.remedy != Remedy::Wait || self.pods.iter().any(|pod| pod.is_outdated))
+        {
+            return Err(below.refusal());
         }
         let current = || self.pods.iter().filter(|pod| !pod.is_outdated);
         let unready = |pod: &Pod| transient_failure(format!("pod {} is not ready ({})", pod.name, pod.state));
@@ -171,6 +179,7 @@ impl ClusterView {
     /// PersistentVolumeClaim.
     pub(super) fn plan_removals(&self, layout: &PodLayout, claimed: &[String]) -> Result<Action, Failure> {
         next::check_feature_level(&self.found)?;
+        floor::check(&self.found)?;
         // Ask to delete stale volume claims only if there is a leader. Otherwise the cluster may
         // need the data on those volumes to elect one.
         if let Some(leader) = next::leader_shard(&self.found) {

@@ -6,6 +6,7 @@ use holdfast_formats::json::time_text;
 use super::{background, millis};
 use crate::commands::cluster::membership::members_by_zone;
 use crate::commands::cluster::nodes::NodeReport;
+use crate::commands::cluster::upgrade::floor::BelowFloor;
 use crate::terminal::output::{self, format_bytes};
 
 /// A warning if a node belongs to another cluster, as when old nodes come back after a recovery.
@@ -64,7 +65,10 @@ pub(super) fn status_text(all: &[NodeReport]) -> String {
     if let Some(change) = any.and_then(|status| status.shards.first()?.membership_change.as_ref()) {
         text.push_str(&joint_consensus_note(change));
     }
-    text.push_str(&pending_upgrade_note(leader));
+    text.push_str(&match BelowFloor::find(all) {
+        Some(below) => format!("\nwarning: {}; {}", below.problem(), below.advice()),
+        None => pending_upgrade_note(leader),
+    });
     text.push_str(&pending_erasure_note(any));
     text.extend(
         any.and_then(|status| status.node.as_ref())
@@ -155,7 +159,12 @@ fn pending_upgrade_note(leader: Option<&v1::GetStatusResponse>) -> String {
         Some(time) => format!("until {}", time_text(time)),
         None => "until you finish it".to_owned(),
     };
-    format!("\nthe last upgrade can be undone {until} (`holdfast cluster upgrade`)")
+    // After a full stop, the release that ran before is too old to go back to.
+    format!(
+        "\nthe last upgrade can be undone {until}, to the release with feature level {} and no older one \
+         (`holdfast cluster upgrade`)",
+        shard.feature_level
+    )
 }
 
 /// Names the oldest erasure that the files of a member may still contain. Empty if there is none.
@@ -179,12 +188,10 @@ fn snapshot_progress_text(snapshot: &v1::SnapshotProgress) -> String {
         _ => format!("is receiving the state: {percent} %, {sent} so far"),
     };
     if let Some(left) = snapshot.time_left {
-        let seconds = left.seconds.max(1);
-        text.push_str(&match seconds {
-            0..60 => format!(", about {seconds}s left"),
-            60..3_600 => format!(", about {}m {}s left", seconds / 60, seconds % 60),
-            _ => format!(", about {}h {}m left", seconds / 3_600, seconds / 60 % 60),
-        });
+        text.push_str(&format!(
+            ", about {} left",
+            output::format_duration(left.seconds.max(1) as f64)
+        ));
     }
     text
 }
@@ -263,8 +270,29 @@ fn lag_text(node_id: Option<u64>, progress: &[v1::MemberProgress]) -> String {
 #[cfg(test)]
 mod tests {
     use holdfast_client::{ClientError, Outcome};
+    use holdfast_types::{FEATURE_LEVEL, LEVEL_MIN};
 
     use super::*;
+    use crate::commands::cluster::upgrade::floor::tests::nodes;
+
+    #[test]
+    fn no_way_back_is_offered_below_the_floor() {
+        let shown = |levels: &[(u32, u32)]| {
+            let mut found = nodes(levels);
+            let leader = &mut found[0].status.as_mut().unwrap().shards[0];
+            leader.set_role(v1::ReplicaRole::Leader);
+            leader.pending_feature_level = FEATURE_LEVEL;
+            status_text(&found)
+        };
+        let old = LEVEL_MIN - 1;
+        let text = shown(&[(FEATURE_LEVEL, old), (old, old)]);
+        assert!(text.contains("node 2 is too old for a rolling upgrade"), "{text}");
+        assert!(text.contains("stop all nodes"), "{text}");
+        assert!(!text.contains("can be undone"), "{text}");
+        let text = shown(&[(FEATURE_LEVEL, LEVEL_MIN); 2]);
+        let limit = format!("to the release with feature level {LEVEL_MIN} and no older one");
+        assert!(text.contains(&limit) && !text.contains("warning"), "{text}");
+    }
 
     #[test]
     fn a_member_that_receives_the_state_shows_its_progress() {
@@ -370,7 +398,6 @@ mod tests {
             cluster_id: "c".into(),
             node: Some(v1::NodeStatus {
                 node_id: 1,
-                version: "0.1.0".into(),
                 watches: vec![v1::WatchStatus {
                     consumer: "lake".into(),
                     lag: Some(prost_types::Duration {

@@ -15,31 +15,27 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 /// The release of a binary. Newer releases compare greater.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(in crate::commands::cluster) struct Release {
-    /// The components of the version, such as `[0, 3, 0]` for 0.3.0.
+    /// The components of the version, such as `[1, 2, 0]` for 1.2.0.
     version: Vec<u64>,
-    /// Orders releases with equal versions: release 0.2.0 reports the same version as 0.1.0, but a
-    /// higher feature level.
-    feature_level: u32,
 }
 
 impl Release {
-    fn new(version: &str, feature_level: u32) -> Self {
+    fn new(version: &str) -> Self {
         let numbers = version
             .split(['.', '-', '+'])
             .map_while(|number| number.parse().ok());
         Release {
             version: numbers.collect(),
-            feature_level,
         }
     }
 
     fn of_node(node: &v1::NodeStatus) -> Self {
-        Release::new(&node.version, node.supported_feature_level)
+        Release::new(&node.version)
     }
 
     /// The release of this program.
     pub(super) fn current_binary() -> Self {
-        Release::new(env!("CARGO_PKG_VERSION"), FEATURE_LEVEL)
+        Release::new(env!("CARGO_PKG_VERSION"))
     }
 }
 
@@ -189,9 +185,7 @@ pub(in crate::commands::cluster) fn node_status(found: &NodeReport) -> Option<&v
 /// it.
 fn root_key_problem_blocking_restart(node: &v1::NodeStatus, due: &RestartFilter) -> Option<String> {
     let privacy = node.privacy.as_ref().filter(|one| !one.key_problem.is_empty())?;
-    // Release 0.3.0 reports only `key_generation`, not `keys_in_memory`.
-    let has_keys = privacy.keys_in_memory || privacy.key_generation > 0;
-    (has_keys || !due.includes(node)).then(|| {
+    (privacy.keys_in_memory || !due.includes(node)).then(|| {
         format!(
             "node {} has a problem with its root key: {}",
             node.node_id, privacy.key_problem
@@ -250,18 +244,17 @@ mod tests {
 
     const NODES: [u64; 3] = [1, 2, 3];
 
-    /// The status of three nodes, of which node 1 leads. `levels` are their feature levels; 0 means
-    /// that the node does not respond.
+    /// The status of three nodes, of which node 1 leads. `releases` are their major versions; 0
+    /// means that the node does not respond.
     fn three_nodes(
-        levels: [u32; 3],
+        releases: [u32; 3],
         change: impl Fn(&mut v1::NodeStatus, &mut v1::ShardStatus),
     ) -> Vec<NodeReport> {
         let one = |node_id: u64| {
-            let level = levels[node_id as usize - 1];
+            let release = releases[node_id as usize - 1];
             let mut node = v1::NodeStatus {
                 node_id,
-                version: "0.1.0".into(),
-                supported_feature_level: level,
+                version: format!("{release}.0.0"),
                 serving: v1::ServingState::Serving.into(),
                 start_time: Some(Timestamp {
                     seconds: 100 * node_id as i64,
@@ -280,7 +273,7 @@ mod tests {
             NodeReport {
                 address: format!("hf{node_id}:7200"),
                 node_id: Some(node_id),
-                status: if level == 0 { Err(silent()) } else { Ok(answer) },
+                status: if release == 0 { Err(silent()) } else { Ok(answer) },
             }
         };
         NODES.map(one).into()
@@ -315,7 +308,7 @@ mod tests {
     }
 
     fn plan_upgrade(found: &[NodeReport]) -> NextRestart {
-        plan_restart(found, &RestartFilter::OlderThan(Release::new("0.1.0", 2)))
+        plan_restart(found, &RestartFilter::OlderThan(Release::new("2.0.0")))
     }
 
     fn restart_of(node_id: u64) -> NextRestart {
@@ -357,8 +350,8 @@ mod tests {
 
     #[test]
     fn only_one_node_loses_the_keys_of_an_issuer_that_is_away() {
-        let away = |levels| {
-            plan_upgrade(&three_nodes(levels, |node, _| {
+        let away = |releases| {
+            plan_upgrade(&three_nodes(releases, |node, _| {
                 node.alarms.push(v1::Alarm {
                     kind: v1::AlarmKind::IssuerKeysUnreadable.into(),
                     message: "refused".into(),
@@ -393,11 +386,9 @@ mod tests {
 
     #[test]
     fn releases_are_compared_by_number() {
-        let release = |version| Release::new(version, 2);
-        assert!(release("0.10.0") > release("0.9.1"));
-        assert!(release("0.1.0") > Release::new("0.1.0", 1));
+        assert!(Release::new("0.10.0") > Release::new("0.9.1"));
         let nodes = three_nodes([1, 2, 1], keep_status);
-        assert_eq!(newest_release(&nodes), release("0.1.0"));
+        assert_eq!(newest_release(&nodes), Release::new("2.0.0"));
         assert_eq!(find_outdated_node(&nodes, &newest_release(&nodes)), Some(1));
     }
 }

@@ -1,4 +1,4 @@
-use holdfast_node::FEATURE_LEVEL;
+use holdfast_types::{FEATURE_LEVEL, LEVEL_MIN};
 
 use super::*;
 
@@ -166,4 +166,57 @@ fn an_image_that_cannot_read_the_data_is_refused() {
     let mut view = parse_view("1 2 3");
     view.found[0].status.as_mut().unwrap().shards[0].feature_level = FEATURE_LEVEL + 1;
     assert!(action_text(view.plan_removals(&parse_layout("123"), &[])).starts_with("refuse: the upgrade"));
+}
+
+/// A cluster below the floor. Its outdated pods run a release that supports the level `old`.
+fn view_below_the_floor(nodes: &str, old: u32) -> ClusterView {
+    let mut view = parse_view(nodes);
+    for found in &mut view.found {
+        let is_old = |pod: &Pod| pod.is_outdated && pod.name == pod_of_address(&found.address);
+        let supported = if view.pods.iter().any(is_old) {
+            old
+        } else {
+            FEATURE_LEVEL
+        };
+        let status = found.status.as_mut().unwrap();
+        status.node.as_mut().unwrap().supported_feature_level = supported;
+        status.shards[0].applied_index = 9;
+        status.shards[0].feature_level = LEVEL_MIN - 1;
+    }
+    view
+}
+
+#[test]
+fn a_cluster_below_the_floor_loses_no_pod_and_no_member() {
+    let layout = parse_layout("123");
+    for (old, way) in [(LEVEL_MIN - 1, "`stopped: true`"), (LEVEL_MIN, "--finalize")] {
+        for nodes in ["1o 2o 3o", "1o 2u 3o", "1o 2ox 3o"] {
+            let view = view_below_the_floor(nodes, old);
+            let shrunk = view.plan_removals(&parse_layout("12"), &[]);
+            for step in [
+                view.plan_removals(&layout, &[]),
+                shrunk,
+                view.plan_update(&layout),
+            ] {
+                let refusal = step.unwrap_err();
+                assert_eq!(refusal.exit, Exit::Conflict, "{nodes}");
+                assert!(refusal.hint.unwrap().contains(way), "{nodes}");
+            }
+        }
+    }
+    let crashed = view_below_the_floor("1ox 2u 3ox", LEVEL_MIN - 1).plan_update(&layout);
+    assert!(action_text(crashed).starts_with("refuse: the cluster has feature level"));
+}
+
+#[test]
+fn after_a_full_stop_the_rollout_waits_for_the_raise() {
+    let layout = parse_layout("123");
+    for nodes in ["1x 2x 3x", "1u 2x 3x", "1u 2u 3u"] {
+        let view = view_below_the_floor(nodes, LEVEL_MIN - 1);
+        assert_eq!(action_text(view.plan_removals(&layout, &[])), "done", "{nodes}");
+        assert!(
+            action_text(view.plan_update(&layout)).starts_with("wait: pod"),
+            "{nodes}"
+        );
+    }
 }
