@@ -258,7 +258,6 @@ public final class Accounts {
           .start(ItemServiceGrpc.getTransactMethod(), change, false)
           .map(TransactResponse::getAccount);
     }
-    // Releases without Transact have UpdateAccount.
     var request =
         UpdateAccountRequest.newBuilder()
             .setEtag(read.getEtag())

@@ -22,6 +22,7 @@ import java.util.stream.IntStream;
 /**
  * The attempts of several calls in one request. Each call gets its answer when that arrives, so a
  * slow one delays no other. If the node refuses the batch for good, its calls are sent alone.
+ * A node that lacks the method is too old, so they fail.
  */
 final class Batch extends Exchange {
   private static final Rules RULES = Rules.of(BatchServiceGrpc.getBatchMethod());
@@ -102,12 +103,8 @@ final class Batch extends Exchange {
         accepted || status.isOk()
             ? closedWith(brokenOff(status), new Metadata(), Failure::concernsOneNode)
             : closedWith(status, trailers, Failure::concernsOneNode);
-    boolean unsupported = failure.code() == Code.UNIMPLEMENTED;
-    if (unsupported) {
-      connection.gatherer.pause();
-    }
     onArrival.run();
-    if (unsupported || failure.noEffect() && !failure.retryCanHelp()) {
+    if (failure.noEffect() && !failure.retryCanHelp() && failure.code() != Code.UNIMPLEMENTED) {
       unanswered.forEach(Call::leaveBatch);
     } else {
       unanswered.forEach(one -> one.land(new Attempt.Event(null, failure)));

@@ -12,7 +12,7 @@ import dev.holdfast.v1.AccountState;
  */
 public record CheckedSession(
     String accountId, AccountState accountState, Item item, Account account) {
-  /** As {@link ListedSession#id}. Empty until the upgrade to 0.7.0 is final. */
+  /** As {@link ListedSession#id}. */
   public String id() {
     return item.message.getSession().getId();
   }

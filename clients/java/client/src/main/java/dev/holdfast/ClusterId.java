@@ -31,7 +31,7 @@ final class ClusterId {
     return headers;
   }
 
-  /** Keeps the ID of the first answer that has one. Nodes before release 0.4.0 send none. */
+  /** Keeps the ID of the first answer that has one. */
   void hear(Metadata answer) {
     if (id.get() == null) {
       id.compareAndSet(null, answer.get(KEY));

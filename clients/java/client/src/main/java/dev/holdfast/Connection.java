@@ -230,7 +230,7 @@ final class Connection {
     return nearby != null && rules.effect() == Effect.EFFECT_READ && !rules.onAdminPort();
   }
 
-  /** After a failure, such as that of an older node without the method, the earlier list stays. */
+  /** After a failure, the earlier list stays. */
   private void listNodes() {
     Rules rules = Rules.of(NodeServiceGrpc.getListNodesMethod());
     new Call(this, rules, ListNodesRequest.getDefaultInstance(), LISTING, false)

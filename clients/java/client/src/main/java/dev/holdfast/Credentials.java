@@ -37,8 +37,6 @@ public final class Credentials {
    * The same for a person who changes their own credentials. Each change fails with ITEM_NOT_FOUND
    * unless this session is valid at that moment, so a thief cannot overwrite the owner's reset. The
    * session outlives the change.
-   *
-   * <p>Until the upgrade to 0.7.0 is final, each change fails with UPGRADE_UNFINISHED.
    */
   public Credentials requiring(Sessions sessions, String token) {
     KeptSession required = named(sessions, token).toBuilder().setRequired(true).build();
@@ -86,8 +84,7 @@ public final class Credentials {
 
   /**
    * Stores another hash of the record's password, unless that has changed. It ends no session and
-   * no code, once the upgrade to 0.6.0 is final. Record the login first, because this changes the
-   * etag.
+   * no code. Record the login first, because this changes the etag.
    */
   public void rehash(LoginRecord login, String hash) {
     rehashing(login, hash).await();
@@ -146,7 +143,10 @@ public final class Credentials {
     return sessions.kept(token);
   }
 
-  /** A node of 0.6.0 would ignore that the session is required, so the check rules those out. */
+  /**
+   * A server that is too old ignores that the session is required, and its answer does not show
+   * that. The check fails on such a server, before anything has changed.
+   */
   private <T> Pending<T> changing(Function<Holdfast, Pending<T>> change) {
     if (check == null) {
       return change.apply(holdfast);
@@ -210,8 +210,7 @@ public final class Credentials {
             .password()
             .orElseThrow(() -> new IllegalArgumentException("the login record has no password"));
     var request = replacement(login.accountId(), old, new Factor.Password(hash));
-    // A cluster that gives no stamp would refuse it.
-    return sending(request.setSamePassword(!login.sessionStamp().isEmpty()));
+    return sending(request.setSamePassword(true));
   }
 
   private ReplaceCredentialRequest.Builder replacement(

@@ -43,6 +43,10 @@ record Failure(
 
   private static final String WRONG_CLUSTER = "WRONG_CLUSTER";
 
+  /** An answer lacks a field that every supported server sets. */
+  static final Failure OLDER_SERVER =
+      local(Code.UNIMPLEMENTED, "the server is older than this library; upgrade the servers first");
+
   static final Failure CLOSED =
       new Failure(
           Code.UNAVAILABLE,
@@ -88,7 +92,7 @@ record Failure(
     Code code = status.getCode();
     String message = status.getDescription() == null ? code.name() : status.getDescription();
     if (code == Code.UNIMPLEMENTED) {
-      message += " (is this the right port, and does the node's release have the method?)";
+      message += " (if this is the right port, " + OLDER_SERVER.message + ")";
     }
     if (info != null && info.getDomain().equals("holdfast.v1")) {
       return ofNode(code, info.getReason(), message, info.getMetadataMap(), violations, retryAfter);
@@ -125,7 +129,7 @@ record Failure(
 
   /** Whether the cluster has decided the outcome of the request ID, for all its attempts. */
   boolean settles() {
-    // Release 0.1.0 also says NOT_APPLIED where it knows only about this attempt.
+    // A passing failure, or the refusal of another cluster, says nothing about earlier attempts.
     return "NOT_APPLIED".equals(metadata.get("outcome"))
         && !retryCanHelp()
         && !concernsOneNode()

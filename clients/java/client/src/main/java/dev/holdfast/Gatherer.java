@@ -2,7 +2,6 @@ package dev.holdfast;
 
 import dev.holdfast.v1.MethodRules.Effect;
 import java.util.List;
-import java.util.concurrent.TimeUnit;
 
 /**
  * Sends the concurrent attempts of all batchable methods together.
@@ -14,9 +13,6 @@ final class Gatherer {
   /** A larger request goes alone, so a full batch is within the lowest limit of a node. */
   private static final int REQUEST_BYTES_MAX = 4 << 10;
 
-  /** A node that lacks the method may be upgraded after this time. */
-  private static final long PAUSE_NS = TimeUnit.MINUTES.toNanos(1);
-
   private final Connection connection;
   private final boolean enabled;
 
@@ -24,7 +20,6 @@ final class Gatherer {
   private final Lane<Call> reads;
 
   private final Lane<Call> changes;
-  private volatile long pausedUntilNs = System.nanoTime();
 
   Gatherer(Connection connection, boolean enabled) {
     this.connection = connection;
@@ -39,17 +34,11 @@ final class Gatherer {
         || !call.rules.batchable()
         || call.encoded.size() > REQUEST_BYTES_MAX
         // The wait in the lane must leave the node time to answer.
-        || call.limitNs() < 2 * Lane.WAIT_NS_MAX
-        || pausedUntilNs - System.nanoTime() > 0) {
+        || call.limitNs() < 2 * Lane.WAIT_NS_MAX) {
       return false;
     }
     (call.rules.effect() == Effect.EFFECT_READ ? reads : changes).add(call);
     return true;
-  }
-
-  /** Sends calls alone for a while, because a node is older than release 0.4.0. */
-  void pause() {
-    pausedUntilNs = System.nanoTime() + PAUSE_NS;
   }
 
   private Lane<Call> lane() {

@@ -120,14 +120,14 @@ public final class Items {
 
   /**
    * The same collection, whose puts with a stamp count as logins. Only those evict a session, or
-   * are evicted. They fail with UPGRADE_UNFINISHED until the upgrade to 0.7.0 is final.
+   * are evicted.
    */
   public Items asLogin() {
     var login = stamp.toBuilder().setIsLogin(true).build();
     return new Items(holdfast, collection, expiry, condition, login);
   }
 
-  /** The rules of the collection. A node before 0.7.0 answers UNIMPLEMENTED. */
+  /** The rules of the collection. */
   public dev.holdfast.v1.Collection rules() {
     var request =
         GetCollectionRequest.newBuilder().setParent(holdfast.realmName()).setCollection(collection);
@@ -304,7 +304,9 @@ public final class Items {
   /** The items of an account, in the range and the order of the listing. */
   public Stream<Item> list(String accountId, Listing listing) {
     return holdfast.list(
-        ItemServiceGrpc.getListItemsMethod(), listing.request(parent(accountId)), listing::itemsOf);
+        ItemServiceGrpc.getListItemsMethod(),
+        listing.request(parent(accountId)),
+        page -> page.getItemsList().stream().map(Item::new).toList());
   }
 
   /** A write with the expiry of this view. */
@@ -390,13 +392,8 @@ public final class Items {
       String accountId, String key, long delta, long minimum, long maximum) {
     refuseCondition("increment");
     var request = IncrementItemRequest.newBuilder().setName(name(accountId, key));
-    if (minimum == Long.MIN_VALUE && maximum == Long.MAX_VALUE) {
-      // Releases before 0.5.0 know only this form.
-      request.setDelta(delta);
-    } else {
-      request.setIncrement(
-          ItemIncrement.newBuilder().setDelta(delta).setMinimum(minimum).setMaximum(maximum));
-    }
+    request.setIncrement(
+        ItemIncrement.newBuilder().setDelta(delta).setMinimum(minimum).setMaximum(maximum));
     if (expiry.hasTtl()) {
       request.setTtl(expiry.getTtl());
     } else if (expiry.hasExpireTime()) {

@@ -80,7 +80,7 @@ final class Link {
           @Override
           public void onClose(Status status, Metadata trailers) {
             probeEndedNs = System.nanoTime();
-            // A refusal is an answer, too: admin ports and older releases lack the method.
+            // A refusal is an answer, too: admin ports lack the method.
             result.complete(!Failure.of(status, trailers, address, true).concernsOneNode());
           }
         },

@@ -1,10 +1,6 @@
 package dev.holdfast;
 
-import com.google.protobuf.ByteString;
 import dev.holdfast.v1.ListItemsRequest;
-import dev.holdfast.v1.ListItemsResponse;
-import io.grpc.Status.Code;
-import java.util.List;
 
 /** Which items a list has, and in which order. Keys are compared as UTF-8. It is immutable. */
 public final class Listing {
@@ -46,23 +42,5 @@ public final class Listing {
 
   ListItemsRequest request(String parent) {
     return request.toBuilder().setParent(parent).build();
-  }
-
-  /** Checks the whole page first, because an older node ignores the range and the order. */
-  List<Item> itemsOf(ListItemsResponse page) {
-    List<Item> items = page.getItemsList().stream().map(Item::new).toList();
-    var order = ByteString.unsignedLexicographicalComparator();
-    ByteString end = request.getEndKeyBytes();
-    for (Item item : items) {
-      ByteString key = ByteString.copyFromUtf8(item.key());
-      if (order.compare(key, request.getStartKeyBytes()) < 0
-          || (!end.isEmpty() && order.compare(key, end) >= 0)) {
-        throw HoldfastException.of(
-            Failure.local(
-                Code.UNIMPLEMENTED, "ranges and descending lists need nodes of 0.5.0 or later"));
-      }
-      end = request.getDescending() ? key : end;
-    }
-    return items;
   }
 }

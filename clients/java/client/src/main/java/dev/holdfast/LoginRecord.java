@@ -32,6 +32,9 @@ public record LoginRecord(
     Account account) {
 
   static LoginRecord of(GetLoginRecordResponse found) {
+    if (found.getSessionStamp().isEmpty()) {
+      throw HoldfastException.of(Failure.OLDER_SERVER);
+    }
     return new LoginRecord(
         Accounts.idIn(found.getName()),
         found.getState(),
@@ -46,8 +49,8 @@ public record LoginRecord(
   }
 
   /**
-   * Changes whenever the account's sessions end. It is empty until the upgrade to 0.6.0 is final,
-   * and in a record with other credentials than the cluster has returned.
+   * Changes whenever the account's sessions end. It is empty in a record with other credentials
+   * than the cluster has returned.
    */
   public String sessionStamp() {
     return credentials instanceof Stamped stamped ? stamped.stamp : "";

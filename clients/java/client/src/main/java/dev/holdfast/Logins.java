@@ -127,8 +127,7 @@ public final class Logins {
 
   /**
    * Records a login like {@link #succeeded(String, Proof)}, and stores its session, as one change.
-   * It also fails with STATE_FORBIDS unless the account is active, and with the code UNIMPLEMENTED
-   * at a node before release 0.5.0.
+   * It also fails with STATE_FORBIDS unless the account is active.
    */
   public CompletedLogin complete(String accountId, Proof proof, NewSession session) {
     return completing(accountId, proof.use, session).await();

@@ -37,9 +37,6 @@ public final class Sessions {
   private static final int TOKEN_BYTES = 32;
   private static final SecureRandom RANDOM = new SecureRandom();
 
-  private static final Failure NO_STAMP =
-      unfinished("the login record has no session stamp: the upgrade to 0.6.0 is not final");
-  private static final Failure NOT_FINAL = unfinished("the upgrade to 0.7.0 is not final");
   private static final Failure ENDED =
       new Failure(
           Code.NOT_FOUND,
@@ -282,22 +279,12 @@ public final class Sessions {
     return KeptSession.newBuilder().setCollection(items.collection).setKey(keyOf(token)).build();
   }
 
-  /** Fails unless the session is valid, and every node would enforce {@code required}. */
+  /** Fails unless the session is valid. */
   Pending<Void> requiring(String token) {
     return new Sessions(items)
         .checking(token)
-        .map(
-            session -> {
-              if (session.orElseThrow(() -> HoldfastException.of(ENDED)).id().isEmpty()) {
-                throw HoldfastException.of(NOT_FINAL);
-              }
-              return null;
-            });
-  }
-
-  private static Failure unfinished(String why) {
-    return new Failure(
-        Code.FAILED_PRECONDITION, "UPGRADE_UNFINISHED", why, Map.of(), Map.of(), null, true);
+        .map(session -> session.orElseThrow(() -> HoldfastException.of(ENDED)))
+        .done();
   }
 
   private static String newToken() {
@@ -323,7 +310,7 @@ public final class Sessions {
   private Pending<BegunSession> beginning(
       LoginRecord login, RecordLoginRequest use, BiFunction<Items, String, NewSession> withValue) {
     if (login.sessionStamp().isEmpty()) {
-      return holdfast.pending(CompletableFuture.failedFuture(HoldfastException.of(NO_STAMP)));
+      throw new IllegalArgumentException("the login record must be as the cluster returned it");
     }
     String token = newToken();
     NewSession session =
@@ -345,7 +332,10 @@ public final class Sessions {
       request.setReadMask(mask);
     }
     Pending<LookupItemResponse> found =
-        holdfast.linearizable().start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true);
+        holdfast
+            .linearizable()
+            .start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true)
+            .map(one -> one == null ? null : requireSession(one));
     if (slides) {
       Holdfast client = holdfast.inThisTrace();
       found =
@@ -355,7 +345,7 @@ public final class Sessions {
                       ? CompletableFuture.completedFuture(null)
                       : Slides.after(client, one));
     }
-    return found.mapFound(this::checked);
+    return found.mapFound(Sessions::checked);
   }
 
   private Pending<Optional<Secret>> rotating(String token, RotateSessionRequest.Builder request) {
@@ -368,10 +358,8 @@ public final class Sessions {
 
   private ListedSession listed(Item item) {
     if (item.message.getSession().getId().isEmpty()) {
-      String why =
-          "the collection %s is not declared with --sessions, or the upgrade to 0.7.0 is not final";
-      throw HoldfastException.of(
-          Failure.local(Code.FAILED_PRECONDITION, why.formatted(items.collection)));
+      boolean isDeclared = items.rules().getSessions();
+      throw isDeclared ? HoldfastException.of(Failure.OLDER_SERVER) : notDeclared();
     }
     var session = item.message.getSession();
     return new ListedSession(
@@ -399,10 +387,6 @@ public final class Sessions {
               if (session.isEmpty()) {
                 return CompletableFuture.completedFuture(false);
               }
-              if (session.get().id().isEmpty()) {
-                // A node of 0.6.0 would end this session, too.
-                throw HoldfastException.of(NOT_FINAL);
-              }
               var request = EndSessionsRequest.newBuilder().setKeptSession(kept(token));
               request.setName(client.accountName(session.get().accountId()));
               var method = LifecycleServiceGrpc.getEndSessionsMethod();
@@ -410,12 +394,23 @@ public final class Sessions {
             });
   }
 
-  private CheckedSession checked(LookupItemResponse found) {
+  private LookupItemResponse requireSession(LookupItemResponse found) {
     if (!found.getIsSession()) {
-      // No ban would end such an item.
-      String why = "the collection " + items.collection + " is not declared with --sessions";
-      throw HoldfastException.of(Failure.local(Code.FAILED_PRECONDITION, why));
+      throw notDeclared();
     }
+    if (found.getItem().getSession().getId().isEmpty()) {
+      throw HoldfastException.of(Failure.OLDER_SERVER);
+    }
+    return found;
+  }
+
+  /** No ban would end an item of such a collection. */
+  private HoldfastException notDeclared() {
+    String why = "the collection " + items.collection + " is not declared with --sessions";
+    return HoldfastException.of(Failure.local(Code.FAILED_PRECONDITION, why));
+  }
+
+  private static CheckedSession checked(LookupItemResponse found) {
     return new CheckedSession(
         found.getAccountId(),
         found.getAccountState(),

@@ -9,7 +9,6 @@ import dev.holdfast.v1.PrivacyServiceGrpc;
 import dev.holdfast.v1.SnapshotStart;
 import dev.holdfast.v1.WatchAccountsRequest;
 import dev.holdfast.v1.WatchAccountsResponse;
-import io.grpc.Status;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -103,7 +102,8 @@ public final class HoldfastSourceTask extends SourceTask {
     List<WatchAccountsResponse> messages = new ArrayList<>();
     try {
       if (changes == null) {
-        register();
+        // Receipts have to know of the copy before it has any account.
+        acknowledge(ByteString.EMPTY);
         // An outage has to show in the log of Connect.
         changes = holdfast.watch(request).failAfterTimeout();
       }
@@ -182,19 +182,6 @@ public final class HoldfastSourceTask extends SourceTask {
             ? error
             : new ConnectException(failed.getCause());
       }
-    }
-  }
-
-  /** Receipts have to know of the copy before it has any account. */
-  private void register() {
-    try {
-      acknowledge(ByteString.EMPTY);
-    } catch (HoldfastException error) {
-      if (error.code() != Status.Code.UNIMPLEMENTED
-          && !error.reason().equals("UPGRADE_UNFINISHED")) {
-        throw error;
-      }
-      LOG.warn("this cluster has no erasure receipts yet: {}", error.getMessage());
     }
   }
 

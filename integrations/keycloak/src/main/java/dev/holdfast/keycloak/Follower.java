@@ -51,10 +51,7 @@ final class Follower {
   private static final Duration SAVE_INTERVAL = Duration.ofSeconds(30);
   private static final Duration VISIT_INTERVAL = Duration.ofHours(1);
 
-  /**
-   * The note with the cursor and the {@link #visitMark}. Earlier releases overwrite the whole note,
-   * so the sessions that they begin after a rollback cause a new visit.
-   */
+  /** The note with the cursor and the {@link #visitMark}. Releases up to 0.6.0 stored no mark. */
   private static final String CURSOR = "cursor";
 
   private static final Set<ChangeKind> LIFECYCLE =
@@ -232,13 +229,11 @@ final class Follower {
     }
   }
 
-  /** Returns the user, or null. */
-  private HoldfastUser checkSessions(Rows rows, Account account) {
+  private void checkSessions(Rows rows, Account account) {
     HoldfastUser user = rows.provider().user(rows.realm(), Optional.of(account));
     if (user != null && SessionStamp.isObeyed(model)) {
       StampedSessions.checkAll(rows.provider().session, rows.realm(), user);
     }
-    return user;
   }
 
   private static boolean concernsRows(AccountChange change) {
@@ -274,13 +269,11 @@ final class Follower {
                 .filter(id -> !id.equals(rows.ownId()))
                 .map(StorageId::externalId)
                 .forEach(ids::add));
-    mayLackStamps = false;
     // An unknown account keeps its rows, because the settings may name the wrong cluster.
     ids.forEach(
         id -> inTransaction(rows -> rows.provider().read(id).ifPresent(one -> visit(rows, one))));
-    if (!mayLackStamps) {
-      inTransaction(rows -> rows.addNote(rows.ownId(), CURSOR, visitMark()));
-    }
+    inTransaction(rows -> rows.addNote(rows.ownId(), CURSOR, visitMark()));
+    mayLackStamps = false;
     visitDue = Instant.now().plus(VISIT_INTERVAL);
     LOG.log(
         Level.INFO,
@@ -289,9 +282,7 @@ final class Follower {
 
   private void visit(Rows rows, Account account) {
     rows.reconcile(account);
-    HoldfastUser user = checkSessions(rows, account);
-    // The cluster gives no stamps yet, so the visits go on.
-    mayLackStamps |= user != null && SessionStamp.isObeyed(model) && user.stamp.value().isEmpty();
+    checkSessions(rows, account);
   }
 
   /** Says that all users were visited with the current setting. */

@@ -189,6 +189,10 @@ public final class HoldfastProvider
 
   /** A login record without credentials has no secrets, and is not in the audit log. */
   private Account accountOf(GetLoginRecordResponse record) {
+    if (record.getSessionStamp().isEmpty()) {
+      throw new IllegalStateException(
+          "the Holdfast server is older than this provider; upgrade the servers first");
+    }
     stamps.put(record.getAccount(), record.getSessionStamp());
     return record.getAccount();
   }

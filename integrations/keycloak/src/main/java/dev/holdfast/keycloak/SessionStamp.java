@@ -76,7 +76,7 @@ final class SessionStamp implements Vault.Writer {
     return stamp.equals(one.getNote(NOTE)) || stamp.equals(one.getNote(RENEWED_NOTE));
   }
 
-  /** Empty if there is none to obey, as before the cluster's upgrade to 0.6.0 is final. */
+  /** Empty if the setting is off, or the account is not stored yet or purged. */
   String value() {
     if (!isCreated || !isObeyed(provider.model)) {
       return "";

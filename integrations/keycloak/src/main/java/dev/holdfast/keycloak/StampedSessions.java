@@ -91,7 +91,7 @@ record StampedSessions(KeycloakSession session, UserSessionProvider store)
     if (stamp.isEmpty()) {
       return all;
     }
-    // These began under an earlier release, or while there was no stamp to obey.
+    // These began under an earlier release, or while the setting was off.
     all.stream().filter(one -> one.getNote(NOTE) == null).forEach(one -> one.setNote(NOTE, stamp));
     List<UserSessionModel> doubtful =
         all.stream().filter(one -> !SessionStamp.isOn(one, stamp)).toList();

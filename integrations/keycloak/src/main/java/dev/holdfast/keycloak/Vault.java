@@ -123,8 +123,7 @@ final class Vault {
 
   /** Stores another hash of the same password, so that no session and no code ends. */
   void rehash(Credential old, Credential fresh) {
-    // A cluster that gives no stamp would refuse `same_password`.
-    replace(old.getCredentialId(), old.getEtag(), fresh, !read().getSessionStamp().isEmpty());
+    replace(old.getCredentialId(), old.getEtag(), fresh, true);
   }
 
   void revoke(String id) {

@@ -6,8 +6,10 @@ import static dev.holdfast.keycloak.People.app;
 import static dev.holdfast.keycloak.People.code;
 import static dev.holdfast.keycloak.People.hash;
 import static dev.holdfast.keycloak.People.user;
+import static dev.holdfast.v1.AccountState.ACCOUNT_STATE_ACTIVE;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
@@ -15,6 +17,13 @@ import com.fasterxml.jackson.databind.node.ObjectNode;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.testing.Processes;
 import dev.holdfast.v1.Credential;
+import dev.holdfast.v1.CredentialServiceGrpc;
+import dev.holdfast.v1.GetLoginRecordRequest;
+import dev.holdfast.v1.GetLoginRecordResponse;
+import io.grpc.Server;
+import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
+import io.grpc.stub.StreamObserver;
+import java.net.InetSocketAddress;
 import java.nio.file.Files;
 import java.util.ArrayList;
 import java.util.List;
@@ -363,6 +372,36 @@ class StampIT {
     assertEquals(IN, devices.use());
   }
 
+  /** No ban would end the sessions of its users. */
+  @Test
+  void aServerWithoutStampsIsTooOld() throws Exception {
+    var records =
+        new CredentialServiceGrpc.CredentialServiceImplBase() {
+          @Override
+          public void getLoginRecord(
+              GetLoginRecordRequest request, StreamObserver<GetLoginRecordResponse> out) {
+            var record = GetLoginRecordResponse.newBuilder();
+            record.getAccountBuilder().setAccountId("ada").setState(ACCOUNT_STATE_ACTIVE);
+            out.onNext(record.build());
+            out.onCompleted();
+          }
+        };
+    var address = new InetSocketAddress("127.0.0.1", 0);
+    Server server = NettyServerBuilder.forAddress(address).addService(records).build().start();
+    try {
+      Realm old = new Realm(keycloak, "old", "old");
+      old.create(List.of());
+      ObjectNode component = keycloak.component("old", "keycloak");
+      component.putObject("config").putArray("endpoints").add("127.0.0.1:" + server.getPort());
+      old.admin("POST", "/components", component);
+      assertThrows(IllegalStateException.class, () -> old.admin("GET", "/users/f:old:ada", ""));
+      Processes.await("the log", () -> keycloak.log().contains("older than this provider"));
+      old.admin("DELETE", "", "");
+    } finally {
+      server.shutdownNow();
+    }
+  }
+
   /** The stamp comes with the account. Only a change of credentials reads it once more. */
   @Test
   void aRequestMakesAtMostOneMoreRead() throws Exception {
@@ -377,7 +416,6 @@ class StampIT {
             reads(() -> unwatched.grant("counted", PASSWORD)),
             reads(() -> unwatched.form("counted")),
             reads(() -> unwatched.admin("PUT", password, Map.of("value", PASSWORD))));
-    // Release 0.6.0 makes 3, 3, 4, 5, 5 and 5.
     assertEquals(List.of(3L, 3L, 4L, 5L, 5L, 6L), reads);
     assertEquals(IN, devices.use());
   }

@@ -25,7 +25,7 @@ class TwoServersIT extends StampIT {
     assertTrue(keycloak.log().lines().anyMatch(one -> one.matches(".*cluster view.* \\(2\\) .*")));
   }
 
-  /** Release 0.6.0 begins sessions without a stamp, and overwrites the cursor's note. */
+  /** Release 0.6.0 stored sessions without a stamp, and a cursor's note without the mark. */
   @Test
   void usersAreVisitedAgainAfterAnEarlierReleaseHasRun() throws Exception {
     Realm mixed = create("mixed", "keycloak");

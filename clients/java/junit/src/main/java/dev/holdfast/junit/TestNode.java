@@ -63,8 +63,7 @@ public final class TestNode implements AutoCloseable {
     Matcher value = Pattern.compile('"' + name + "\":\"([^\"]+)\"").matcher(String.valueOf(json));
     if (!value.find()) {
       close();
-      throw new IllegalStateException(
-          program() + " test-node did not start. It needs release 0.3.0 or later");
+      throw new IllegalStateException(program() + " test-node did not start");
     }
     return value.group(1);
   }

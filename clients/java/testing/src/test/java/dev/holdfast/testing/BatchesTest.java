@@ -3,7 +3,6 @@ package dev.holdfast.testing;
 import static dev.holdfast.testing.OneNodeTest.atOnce;
 import static dev.holdfast.testing.OneNodeTest.errorOf;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -23,6 +22,7 @@ import io.grpc.Status;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -131,20 +131,29 @@ class BatchesTest extends Scripted {
   }
 
   @Test
-  void aNodeWithoutBatchesGetsSingleCalls() {
+  void theCallsOfARefusedBatchGoAlone() {
     answerDeletes();
     on(
         BatchServiceGrpc.getBatchMethod(),
-        (request, out) -> out.onError(Status.UNIMPLEMENTED.asException()));
+        (request, out) -> out.onError(ScriptedNodeTest.missingRole()));
     deleteUntilBatched().forEach(error -> assertNull(error));
-    atOnce(50, at -> holdfast.accounts().deleteAsync("later")).forEach(CompletableFuture::join);
     var alone = received.stream().map(Message::toByteString).toList();
     for (BatchRequest batch : batches()) {
       for (BatchedCall call : batch.getCallsList()) {
         assertTrue(alone.contains(call.getRequest()), "the request ID has changed");
-        assertFalse(call.getRequest().toStringUtf8().contains("later"));
       }
     }
+  }
+
+  @Test
+  void aNodeWithoutBatchesIsTooOld() {
+    answerDeletes();
+    on(
+        BatchServiceGrpc.getBatchMethod(),
+        (request, out) -> out.onError(Status.UNIMPLEMENTED.asException()));
+    List<Throwable> errors = deleteUntilBatched().stream().filter(Objects::nonNull).toList();
+    assertEquals(batches().stream().mapToInt(BatchRequest::getCallsCount).sum(), errors.size());
+    errors.forEach(OlderServerTest::assertSaysSo);
   }
 
   @Test

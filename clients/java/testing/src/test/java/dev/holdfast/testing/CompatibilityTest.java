@@ -23,7 +23,7 @@ class CompatibilityTest {
 
   @ParameterizedTest
   @ValueSource(ints = {3, 4})
-  void aProgramOfRelease030RunsWithTheOldestProtobuf(
+  void aProgramRunsWithTheOldestProtobuf(
       int major, Holdfast holdfast, TestNode node, @TempDir Path directory) throws Exception {
     String oldest =
         Path.of("target/dependency/oldest-protobuf-" + major + ".jar").toRealPath().toString();
@@ -32,7 +32,7 @@ class CompatibilityTest {
             .map(jar -> jar.matches(".*protobuf-java-[\\d.]+\\.jar") ? oldest : jar)
             .collect(Collectors.joining(File.pathSeparator));
     assertTrue(classPath.contains(oldest), classPath);
-    String program = Path.of("src/test/resources/Release030.java").toRealPath().toString();
+    String program = Path.of("src/test/resources/Tour.java").toRealPath().toString();
     try (Processes processes = new Processes(directory)) {
       String output =
           processes.run(

@@ -7,6 +7,9 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.Settings;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountServiceGrpc;
+import dev.holdfast.v1.BatchRequest;
+import dev.holdfast.v1.BatchResponse;
+import dev.holdfast.v1.BatchServiceGrpc;
 import dev.holdfast.v1.GetAccountResponse;
 import io.grpc.ForwardingServerCall.SimpleForwardingServerCall;
 import io.grpc.Metadata;
@@ -53,6 +56,14 @@ class Scripted {
 
   @BeforeEach
   void start() throws Exception {
+    // Unless a test answers batches itself, their calls come again one by one.
+    registry.addService(
+        new BatchServiceGrpc.BatchServiceImplBase() {
+          @Override
+          public void batch(BatchRequest request, StreamObserver<BatchResponse> out) {
+            out.onError(Status.PERMISSION_DENIED.asException());
+          }
+        });
     server =
         NettyServerBuilder.forAddress(new InetSocketAddress("127.0.0.1", 0))
             .fallbackHandlerRegistry(registry)

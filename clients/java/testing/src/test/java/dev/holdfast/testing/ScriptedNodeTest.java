@@ -13,7 +13,6 @@ import com.google.protobuf.Message;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.HoldfastException.OutcomeUnknown;
-import dev.holdfast.Listing;
 import dev.holdfast.Settings;
 import dev.holdfast.v1.AccountServiceGrpc;
 import dev.holdfast.v1.ChangeServiceGrpc;
@@ -22,8 +21,6 @@ import dev.holdfast.v1.CreateAccountRequest;
 import dev.holdfast.v1.CreateAccountResponse;
 import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.GetAccountRequest;
-import dev.holdfast.v1.ItemServiceGrpc;
-import dev.holdfast.v1.ListItemsResponse;
 import dev.holdfast.v1.RealmServiceGrpc;
 import dev.holdfast.v1.RequestContext;
 import dev.holdfast.v1.UpdateAccountRequest;
@@ -49,22 +46,6 @@ class ScriptedNodeTest extends Scripted {
         Status.Code.PERMISSION_DENIED,
         "ROLE_MISSING",
         Map.of("outcome", "UNKNOWN", "this_call", "NOT_APPLIED"));
-  }
-
-  @Test
-  void aListFailsIfTheNodeIgnoresItsRangeOrOrder() {
-    var page = ListItemsResponse.newBuilder();
-    for (String key : List.of("a", "b")) {
-      page.addItemsBuilder().setName("realms/r/accounts/ada/collections/c/items/" + key);
-    }
-    on(ItemServiceGrpc.getListItemsMethod(), (request, out) -> answer(out, page.build()));
-    Listing all = Listing.all();
-    for (Listing listing : List.of(all.startKey("b"), all.endKey("b"), all.descending())) {
-      var refused =
-          assertThrows(
-              HoldfastException.class, () -> holdfast.items("c").list("ada", listing).findFirst());
-      assertTrue(refused.getMessage().contains("0.5.0"));
-    }
   }
 
   @Test

@@ -135,7 +135,8 @@ class StoredSessionsTest {
     var settings = node.settings().realm(holdfast.realmName().substring("realms/".length()));
     try (Holdfast counted = settings.onAttempt(one -> methods.add(one.method())).connect()) {
       Sessions sessions = counted.sessions("web");
-      assertReason("UPGRADE_UNFINISHED", () -> sessions.begin(withoutStamp(ada()), "google", "1"));
+      LoginRecord copy = withoutStamp(ada());
+      assertThrows(IllegalArgumentException.class, () -> sessions.begin(copy, "google", "1"));
       String token = sessions.beginAsync(ada(), "google", new byte[] {-1}).join().token().text();
       assertTrue(sessions.withAccount().checkAsync(token).join().isPresent());
       assertTrue(sessions.extendAsync(token, DAY).join());
@@ -272,6 +273,8 @@ class StoredSessionsTest {
     var error =
         assertThrows(HoldfastException.class, () -> holdfast.sessions("plain").check(TOKEN));
     assertTrue(error.getMessage().contains("plain is not declared with --sessions"));
+    error = assertThrows(HoldfastException.class, () -> holdfast.sessions("plain").list("ada"));
+    assertTrue(error.getMessage().contains("plain is not declared with --sessions"));
   }
 
   @Test
@@ -323,10 +326,5 @@ class StoredSessionsTest {
     assertTrue(web.check(token).isPresent());
     assertReason("ETAG_MISMATCH", () -> credentials.rehash(before, OLD));
     holdfast.codes().redeem("ada", CODE_PURPOSE_SET_PASSWORD, code.value().text(), OLD);
-
-    // Without a stamp it is a plain replacement, which every release accepts.
-    String later = logIn(web);
-    credentials.rehash(withoutStamp(ada()), NEW);
-    assertEquals(Optional.empty(), web.check(later));
   }
 }

@@ -14,9 +14,9 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.IntStream;
 
-/** A program for the library of release 0.3.0. It must keep working, so do not change it. */
-public final class Release030 {
-  private Release030() {}
+/** A program that runs with the oldest supported protobuf. */
+public final class Tour {
+  private Tour() {}
 
   /** Prints one line for each step. */
   public static void main(String[] arguments) throws InterruptedException {
