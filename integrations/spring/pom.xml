@@ -134,12 +134,6 @@
       <scope>test</scope>
     </dependency>
     <dependency>
-      <groupId>com.h2database</groupId>
-      <artifactId>h2</artifactId>
-      <version>2.6.260</version>
-      <scope>test</scope>
-    </dependency>
-    <dependency>
       <groupId>org.junit.jupiter</groupId>
       <artifactId>junit-jupiter</artifactId>
       <scope>test</scope>
@@ -231,17 +225,6 @@
               </compilerArgs>
             </configuration>
           </execution>
-          <!-- The wiring of 0.4.0 and 0.5.0 is frozen. It comes last, so no other class can use it. -->
-          <execution>
-            <id>released</id>
-            <phase>compile</phase>
-            <goals>
-              <goal>compile</goal>
-            </goals>
-            <configuration>
-              <compileSourceRoots>${project.basedir}/src/released/java</compileSourceRoots>
-            </configuration>
-          </execution>
         </executions>
       </plugin>
       <plugin>
@@ -261,7 +244,7 @@
                 <module name="Checker">
                   <module name="RegexpSingleline">
                     <property name="format" value="java\.lang\.(reflect|invoke)|Reflection|Field(Accessor|Access)|PropertyAccessor|BeanWrapper|StackWalker|getStackTrace|get(Declared)?(Field|Method|Constructor)s?\(|[sS]etAccessible"/>
-                    <property name="message" value="Use the public interfaces of Spring. Only src/released may use reflection."/>
+                    <property name="message" value="Use the public interfaces of Spring, and no reflection."/>
                   </module>
                 </module>
               </checkstyleRules>

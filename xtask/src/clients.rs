@@ -79,7 +79,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             npm run --silent build
             npx tsc --project test
             # The same tools check the console's page.
-            console=(../../crates/node/transport/src/console ../../tests/stories/console)
+            console=(../../crates/node/base/src/transport/console ../../tests/stories/console)
             npx biome lint --error-on-warnings "${console[@]}"
             npx tsc --ignoreConfig --noEmit --allowJs --checkJs --strict --target es2026 --types '' \
                 $(find "${console[@]}" -name '*.js')
@@ -147,6 +147,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             done
         "#,
         short: &[
+            "OlderServerTest",
             "OneNodeTest",
             "StoredSessionsTest",
             "RecordsTest",
@@ -161,6 +162,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
             "ReleasedSessionsTest",
             "StarterTest",
             "WaysTest",
+            "WiringTest",
             "BindingsTest",
         ],
         package: Some(

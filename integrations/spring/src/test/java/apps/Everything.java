@@ -150,7 +150,7 @@ public class Everything {
     return password -> {
       String[] words = password.split(" ");
       switch (words[0]) {
-        case "ended" -> client.sessions("logins").endEverywhere(words[1]);
+        case "ended" -> client.sessions("sessions").endEverywhere(words[1]);
         case "reset" -> client.credentials().setPassword(words[1], Passwords.hash("correct horse"));
         default -> {}
       }

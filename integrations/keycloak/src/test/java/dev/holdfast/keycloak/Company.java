@@ -11,18 +11,20 @@ import dev.holdfast.junit.TestNode;
 import dev.holdfast.testing.Processes;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 
 /**
  * A node with scheduled backups, and all that logs people in to it: a library, a Spring application
- * with each wiring, and a realm of Keycloak.
+ * and a realm of Keycloak.
  */
 final class Company implements AutoCloseable {
   /** The collection of the library's sessions. */
   static final String SESSIONS = "devices";
+
+  /** A collection that is not declared with {@code --sessions}. */
+  static final String PLAIN = "api_tokens";
 
   final Realm realm;
   final Map<String, String> variables;
@@ -31,9 +33,8 @@ final class Company implements AutoCloseable {
   private final Processes processes;
   private final String client = freeAddress();
   private final String admin = freeAddress();
-  private final Map<Class<?>, String> shops =
-      Map.of(Shop.Current.class, freeAddress(), Shop.Released.class, freeAddress());
-  private final List<Process> applications = new ArrayList<>();
+  private final String shop = freeAddress();
+  private Process application;
   private Process node;
 
   Company(Path directory) throws Exception {
@@ -48,12 +49,12 @@ final class Company implements AutoCloseable {
             "HOLDFAST_TIMEOUT", "2m");
     serve(configure(true));
     run("holdfast collection set " + SESSIONS + " --sessions --default-ttl 30m");
-    run(declarations("spring.md").replace("set sessions", "set logins"));
-    run(declarations("reference/spring-released.md"));
+    run("holdfast collection set " + PLAIN + " --unique-keys true --default-ttl 30m");
+    run(Processes.block(Path.of("../../docs/spring.md"), "sh", "collection set"));
     // The cluster keeps no log from before its own first backup.
     Processes.await(
         "a backup", () -> run("holdfast backup list place --output json").contains("rows_digest"));
-    startApplications();
+    startApplication();
 
     realm = new Realm(Keycloak.shared(), "company", "company");
     realm.create(List.of());
@@ -64,9 +65,9 @@ final class Company implements AutoCloseable {
     realm.admin("POST", "/components", component);
   }
 
-  /** The home page of the Spring application with this wiring. */
-  String shop(Class<?> wiring) {
-    return "http://" + shops.get(wiring) + "/";
+  /** The home page of the Spring application. */
+  String shop() {
+    return "http://" + shop + "/";
   }
 
   /** Runs commands that have to succeed, and returns their output. */
@@ -79,12 +80,12 @@ final class Company implements AutoCloseable {
   String restore() throws Exception {
     node.destroy();
     assertEquals(0, node.waitFor());
-    applications.forEach(Processes::kill);
+    Processes.kill(application);
     holdfast.close();
     String id = configure(false);
     String said = run("holdfast backup restore place --replace --config " + id + ".toml");
     serve(id);
-    startApplications();
+    startApplication();
     JsonNode component = realm.admin("GET", "/components/company", "");
     component.withObject("/config").putArray("cluster").add(id);
     realm.admin("PUT", "/components/company", component);
@@ -129,40 +130,25 @@ final class Company implements AutoCloseable {
     assertTrue(node.isAlive(), log("node"));
   }
 
-  private void startApplications() throws Exception {
-    applications.clear();
-    for (Class<?> wiring : shops.keySet()) {
-      String collection = wiring == Shop.Current.class ? "logins" : "sessions";
-      applications.add(
-          processes.start(
-              "spring",
-              Map.of(),
-              Processes.java(
-                  System.getProperty("java.class.path"),
-                  Shop.class.getName(),
-                  wiring.getName(),
-                  "--server.address=127.0.0.1",
-                  "--server.port=" + shops.get(wiring).split(":")[1],
-                  "--holdfast.endpoints=" + client,
-                  "--holdfast.timeout=1m",
-                  "--holdfast.session.collection=" + collection)));
-    }
-    for (Class<?> wiring : shops.keySet()) {
-      Processes.await(
-          "Spring",
-          () ->
-              !applications.stream().allMatch(Process::isAlive)
-                  || new Visit().status(shop(wiring) + "login") == 200);
-    }
-    assertTrue(applications.stream().allMatch(Process::isAlive), log("spring"));
+  private void startApplication() throws Exception {
+    application =
+        processes.start(
+            "spring",
+            Map.of(),
+            Processes.java(
+                System.getProperty("java.class.path"),
+                Shop.class.getName(),
+                "--server.address=127.0.0.1",
+                "--server.port=" + shop.split(":")[1],
+                "--holdfast.endpoints=" + client,
+                "--holdfast.timeout=1m"));
+    Processes.await(
+        "Spring", () -> !application.isAlive() || new Visit().status(shop() + "login") == 200);
+    assertTrue(application.isAlive(), log("spring"));
   }
 
   private String log(String name) throws Exception {
     return Files.readString(processes.directory().resolve(name + ".log"));
-  }
-
-  private static String declarations(String page) throws Exception {
-    return Processes.block(Path.of("../../docs", page), "sh", "collection set");
   }
 
   private static String freeAddress() throws Exception {

@@ -12,46 +12,30 @@ import org.springframework.security.web.SecurityFilterChain;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
 
-/** A Spring application with one page. The first argument names the class of its wiring. */
-final class Shop {
+/** A Spring application with one page. */
+@EnableAutoConfiguration
+@RestController
+class Shop {
   static final String PAGE = "Welcome back";
 
-  private Shop() {}
-
-  @EnableAutoConfiguration
-  @RestController
-  static class Home {
-    @GetMapping("/")
-    String page() {
-      return PAGE;
-    }
+  public static void main(String[] arguments) {
+    SpringApplication.run(Shop.class, arguments);
   }
 
-  static class Current {
-    @Bean
-    HoldfastLogins logins(Holdfast client) {
-      return new HoldfastLogins(client);
-    }
-
-    @Bean
-    SecurityFilterChain chain(HttpSecurity http, HoldfastLogins logins) throws Exception {
-      return guarded(http.with(logins.configurer(), withDefaults()));
-    }
+  @GetMapping("/")
+  String page() {
+    return PAGE;
   }
 
-  static class Released {
-    @Bean
-    SecurityFilterChain chain(HttpSecurity http) throws Exception {
-      return guarded(http);
-    }
+  @Bean
+  HoldfastLogins logins(Holdfast client) {
+    return new HoldfastLogins(client);
   }
 
-  public static void main(String[] arguments) throws ClassNotFoundException {
-    SpringApplication.run(new Class<?>[] {Home.class, Class.forName(arguments[0])}, arguments);
-  }
-
-  private static SecurityFilterChain guarded(HttpSecurity http) throws Exception {
-    return http.authorizeHttpRequests(all -> all.anyRequest().authenticated())
+  @Bean
+  SecurityFilterChain chain(HttpSecurity http, HoldfastLogins logins) throws Exception {
+    return http.with(logins.configurer(), withDefaults())
+        .authorizeHttpRequests(all -> all.anyRequest().authenticated())
         .formLogin(withDefaults())
         .build();
   }

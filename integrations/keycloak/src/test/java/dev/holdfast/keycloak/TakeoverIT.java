@@ -10,6 +10,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.holdfast.Factor;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.Item;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
 import dev.holdfast.passwords.Passwords;
@@ -55,11 +56,11 @@ class TakeoverIT {
   private static final List<Way> WAYS =
       List.of(
           new Way("a library's session", null, TakeoverIT::library),
-          new Way("Spring with `HoldfastLogins`", null, one -> spring(Shop.Current.class, one)),
+          new Way("a Spring session", null, TakeoverIT::spring),
           new Way(
-              "Spring's released wiring",
-              "plain collection(s| sessions;)",
-              one -> spring(Shop.Released.class, one)),
+              "a token in a plain collection",
+              "plain collection(s| " + Company.PLAIN + ";)",
+              TakeoverIT::plain),
           new Way("Keycloak's browser session", null, TakeoverIT::browser),
           new Way("Keycloak's refresh token", null, one -> token(one, "")),
           new Way("Keycloak's offline token", null, one -> token(one, "&scope=offline_access")),
@@ -237,8 +238,8 @@ class TakeoverIT {
     return working(() -> company.holdfast.sessions(Company.SESSIONS).check(token).isPresent());
   }
 
-  private static Callable<Boolean> spring(Class<?> wiring, Victim victim) throws Exception {
-    String home = company.shop(wiring);
+  private static Callable<Boolean> spring(Victim victim) throws Exception {
+    String home = company.shop();
     Visit visit = new Visit().open(home).submit("username", victim.id, "password", PASSWORD);
     return working(
         () -> {
@@ -246,6 +247,25 @@ class TakeoverIT {
           boolean isIn = page.text().equals(Shop.PAGE);
           assertTrue(isIn || page.location().startsWith(home + "login"), page.text());
           return isIn;
+        });
+  }
+
+  /** Its application checks that the account is active, and still has the same password. */
+  private static Callable<Boolean> plain(Victim victim) throws Exception {
+    Callable<Optional<String>> password =
+        () ->
+            company
+                .holdfast
+                .logins()
+                .findById(victim.id)
+                .filter(LoginRecord::isActive)
+                .flatMap(LoginRecord::password)
+                .map(stored -> '"' + stored.id() + " " + stored.etag() + '"');
+    company.holdfast.items(Company.PLAIN).put(victim.id, victim.id, password.call().orElseThrow());
+    return working(
+        () -> {
+          var token = company.holdfast.items(Company.PLAIN).get(victim.id, victim.id);
+          return token.isPresent() && token.map(Item::json).equals(password.call());
         });
   }
 
@@ -302,7 +322,7 @@ class TakeoverIT {
   private static String undo(Victim victim) throws Exception {
     return run(
         "holdfast undo place --by-actor %s-job --since %s --apply --accept-no-feed %s",
-        victim.id, victim.since, "sessions,sessions_guests,logins_guests");
+        victim.id, victim.since, Company.PLAIN + ",sessions_guests");
   }
 
   private static String run(String command, Object... values) throws Exception {

@@ -39,7 +39,7 @@ record Admissions(
   Optional<LoginRecord> unchanged(String accountId, String stamp) {
     return logins()
         .findById(accountId)
-        .filter(now -> now.isActive() && !stamp.isEmpty() && now.sessionStamp().equals(stamp));
+        .filter(now -> now.isActive() && now.sessionStamp().equals(stamp));
   }
 
   /**

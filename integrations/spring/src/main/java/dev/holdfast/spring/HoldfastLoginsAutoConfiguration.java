@@ -1,7 +1,6 @@
 package dev.holdfast.spring;
 
 import java.time.Duration;
-import java.util.Optional;
 import org.springframework.beans.factory.annotation.Qualifier;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -59,11 +58,8 @@ public class HoldfastLoginsAutoConfiguration {
 
   @Bean
   SessionHealth holdfastSessionHealth(HoldfastProperties properties) {
-    return client -> {
-      // This fails if a collection was dropped.
-      new SessionCollections(client, properties.session()).find("health-check");
-      return Optional.empty();
-    };
+    // The read fails if a collection was dropped.
+    return client -> new SessionCollections(client, properties.session()).find("health-check");
   }
 
   @Bean

@@ -36,7 +36,8 @@ public class HoldfastMonitoringAutoConfiguration {
       if (properties.security().enabled() || properties.session().enabled()) {
         tryChange(client);
       }
-      return Optional.ofNullable(sessions.getIfAvailable()).flatMap(all -> all.trouble(client));
+      sessions.ifAvailable(all -> all.check(client));
+      return Optional.empty();
     } catch (HoldfastException failed) {
       return Optional.of(failed.getMessage());
     }

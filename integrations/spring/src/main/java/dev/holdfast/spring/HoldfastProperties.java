@@ -7,7 +7,6 @@ import java.util.List;
 import java.util.Optional;
 import java.util.function.Consumer;
 import org.springframework.boot.context.properties.ConfigurationProperties;
-import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 
 /**
@@ -30,7 +29,7 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
  * @param tlsServerName The name in the nodes' certificates.
  * @param tokenFile The file with a bearer token. It needs TLS.
  * @param spreadReads Whether all voters serve reads, or all nodes of the region if there is one.
- * @param security Logins with passwords.
+ * @param security Logins.
  * @param session HTTP sessions.
  */
 @ConfigurationProperties(prefix = "holdfast", ignoreUnknownFields = false)
@@ -54,152 +53,28 @@ public record HoldfastProperties(
     Boolean spreadReads,
     @DefaultValue Security security,
     @DefaultValue Sessions session) {
-  /** Spring binds the properties with this constructor. */
-  @ConstructorBinding
-  public HoldfastProperties {}
-
-  /** Leaves {@code spreadReads} unset. */
-  public HoldfastProperties(
-      List<String> endpoints,
-      List<String> adminEndpoints,
-      Boolean endpointsOnly,
-      String cluster,
-      String realm,
-      String caller,
-      String zone,
-      String region,
-      Duration timeout,
-      Duration closeTimeout,
-      Integer callsMax,
-      String tlsCa,
-      String tlsCert,
-      String tlsKey,
-      String tlsServerName,
-      String tokenFile,
-      Security security,
-      Sessions session) {
-    this(
-        endpoints,
-        adminEndpoints,
-        endpointsOnly,
-        cluster,
-        realm,
-        caller,
-        zone,
-        region,
-        timeout,
-        closeTimeout,
-        callsMax,
-        tlsCa,
-        tlsCert,
-        tlsKey,
-        tlsServerName,
-        tokenFile,
-        null,
-        security,
-        session);
-  }
-
-  /** Leaves {@code tokenFile} and {@code spreadReads} unset. */
-  public HoldfastProperties(
-      List<String> endpoints,
-      List<String> adminEndpoints,
-      Boolean endpointsOnly,
-      String cluster,
-      String realm,
-      String caller,
-      String zone,
-      String region,
-      Duration timeout,
-      Duration closeTimeout,
-      Integer callsMax,
-      String tlsCa,
-      String tlsCert,
-      String tlsKey,
-      String tlsServerName,
-      Security security,
-      Sessions session) {
-    this(
-        endpoints,
-        adminEndpoints,
-        endpointsOnly,
-        cluster,
-        realm,
-        caller,
-        zone,
-        region,
-        timeout,
-        closeTimeout,
-        callsMax,
-        tlsCa,
-        tlsCert,
-        tlsKey,
-        tlsServerName,
-        null,
-        security,
-        session);
-  }
-
   /**
-   * Logins with passwords.
+   * Logins.
    *
-   * @param enabled Whether Spring Security checks passwords against Holdfast.
+   * @param enabled Whether accounts log in. An application that uses only the client turns off this
+   *     and holdfast.session.enabled.
    * @param failureTime How long a failed login takes at least, to hide who has an account.
-   * @param ownPasswords whether the application's own hash logs in an account without credentials
-   * @param otherAccounts Whether a manager that was given the starter's provider admits accounts
-   *     that the application's own checks lack or refuse.
-   * @param shareUsers Whether every filter chain gets the application's only service, provider or
-   *     manager bean. If this is not set, the start fails where that is in doubt.
-   * @param wiring The release whose wiring an application without a HoldfastLogins bean gets: 0.4.0
-   *     or 0.5.0. If this is not set, it is 0.5.0, with a warning where that may be wrong.
    */
   public record Security(
-      @DefaultValue("true") boolean enabled,
-      @DefaultValue("300ms") Duration failureTime,
-      @DefaultValue("false") boolean ownPasswords,
-      @DefaultValue("false") boolean otherAccounts,
-      Boolean shareUsers,
-      String wiring) {
-    /** Spring binds the properties with this constructor. */
-    @ConstructorBinding
-    public Security {
-      if (wiring != null && !List.of("0.4.0", "0.5.0").contains(wiring)) {
-        throw new IllegalArgumentException("holdfast.security.wiring must be 0.4.0 or 0.5.0");
-      }
-    }
-
-    /** Leaves {@code wiring} unset. */
-    public Security(
-        boolean enabled,
-        Duration failureTime,
-        boolean ownPasswords,
-        boolean otherAccounts,
-        Boolean shareUsers) {
-      this(enabled, failureTime, ownPasswords, otherAccounts, shareUsers, null);
-    }
-
-    /** Leaves {@code ownPasswords} and {@code otherAccounts} off. */
-    public Security(boolean enabled, Duration failureTime) {
-      this(enabled, failureTime, false, false, null);
-    }
-  }
+      @DefaultValue("true") boolean enabled, @DefaultValue("300ms") Duration failureTime) {}
 
   /**
    * HTTP sessions.
    *
-   * @param enabled Whether sessions are kept in Holdfast.
+   * @param enabled Whether sessions are kept in Holdfast. HoldfastLogins needs that.
    * @param collection The collection for accounts. Sessions without an account are in the realm's
    *     collection whose name is this one and "_guests".
-   * @param guestAccount The account that stands in until the realm's collection is declared.
-   * @param surviveLockout Whether sessions go on while wrong passwords have locked the account.
    * @param allowedClasses Further classes that sessions may contain, such as com.shop.Cart or
    *     com.shop.cart.*.
    */
   public record Sessions(
       @DefaultValue("true") boolean enabled,
       @DefaultValue("sessions") String collection,
-      @DefaultValue("spring-guests") String guestAccount,
-      boolean surviveLockout,
       @DefaultValue List<String> allowedClasses) {
     /** Applications with separate collections must not share the sessions of guests either. */
     String guestCollection() {

@@ -13,14 +13,9 @@ import org.springframework.session.Session;
 
 /** One request's copy of a session. It knows what the request has changed. */
 public final class HoldfastSession implements Session {
-  /** The item that this copy is based on, and its account's revision at the last check. */
+  /** The item that this copy is based on. */
   record Stored(
-      String owner,
-      String key,
-      String etag,
-      Instant accessTime,
-      long revision,
-      Optional<String> principal) {}
+      String owner, String key, String etag, Instant accessTime, Optional<String> principal) {}
 
   /** The longest life of an item. */
   static final Duration TTL_MAX = Duration.ofDays(3_650);
@@ -41,7 +36,6 @@ public final class HoldfastSession implements Session {
   private final Map<String, Object> shown = new HashMap<>();
 
   private boolean hasNewInterval;
-  private boolean hasNewRevision;
   private Stored stored;
 
   /** Null unless the item is as this request has read it. */
@@ -56,11 +50,6 @@ public final class HoldfastSession implements Session {
   static Duration ttl(Session session) {
     Duration interval = session.getMaxInactiveInterval();
     return interval.isNegative() || interval.compareTo(TTL_MAX) > 0 ? TTL_MAX : interval;
-  }
-
-  /** Zero means no timeout in the servlet's setting, and in a session of release 0.4.0. */
-  static Duration unlimitedIfZero(Duration interval) {
-    return interval.isZero() ? Duration.ofSeconds(-1) : interval;
   }
 
   /** Whether a save that has failed in this round is worth another, after {@link #catchUp}. */
@@ -84,7 +73,7 @@ public final class HoldfastSession implements Session {
   }
 
   synchronized boolean isChanged() {
-    return hasNewInterval || hasNewRevision || !changed.isEmpty();
+    return hasNewInterval || !changed.isEmpty();
   }
 
   /** Keeps an interval that this request has set. */
@@ -109,17 +98,11 @@ public final class HoldfastSession implements Session {
     return Optional.ofNullable(slide).filter(one -> one.idleTimeout().equals(ttl));
   }
 
-  /** The next save must store the revision, before the checked changes leave the history. */
-  synchronized void markNewRevision() {
-    hasNewRevision = true;
-  }
-
   synchronized void saved(Stored now) {
     stored = now;
     slide = null;
     changed.clear();
     hasNewInterval = false;
-    hasNewRevision = false;
   }
 
   synchronized void setId(String id) {

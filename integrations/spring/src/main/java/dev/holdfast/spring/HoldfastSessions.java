@@ -51,7 +51,8 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
       Duration timeout,
       ClassLoader loader) {
     this.collections = collections;
-    this.timeout = HoldfastSession.unlimitedIfZero(timeout);
+    // In the servlet's setting, zero means no timeout. In a session, it means the end.
+    this.timeout = timeout.isZero() ? Duration.ofSeconds(-1) : timeout;
     codec = new SessionCodec(collections.properties().allowedClasses(), loader);
     reads = new SessionReads(collections, codec, authorities);
   }
@@ -131,7 +132,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
   private void store(HoldfastSession session) {
     for (int round = 1; needsWrite(session); round++) {
       try {
-        write(session);
+        writeWithinLimit(session);
         return;
       } catch (HoldfastException refused) {
         if (ENDED.contains(refused.reason())) {
@@ -182,23 +183,19 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     return Collections.min(List.of(ttl, limit.ttl()));
   }
 
-  private void write(HoldfastSession session) {
+  private void writeWithinLimit(HoldfastSession session) {
     try {
-      write(session, true);
+      write(session);
     } catch (HoldfastException refused) {
-      switch (refused.reason()) {
-        case "UPGRADE_UNFINISHED" -> write(session, false);
-        case "INVALID_FIELD" -> {
-          readLimit();
-          write(session, true);
-        }
-        default -> throw refused;
+      if (!refused.reason().equals("INVALID_FIELD")) {
+        throw refused;
       }
+      readLimit();
+      write(session);
     }
   }
 
-  /** {@code marksLogins}: a login may evict another one. That needs a cluster of 0.7.0. */
-  private void write(HoldfastSession session, boolean marksLogins) {
+  private void write(HoldfastSession session) {
     Stored old = session.stored();
     String key = SessionKeys.of(session.getId());
     boolean keepsKey = old != null && old.key().equals(key);
@@ -216,7 +213,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     if (keepsKey && keepsOwner && !session.isChanged() && slide.isPresent()) {
       slide.get().send(collections.holdfast());
       Instant now = session.getLastAccessedTime();
-      session.saved(new Stored(owner, key, old.etag(), now, 0, principal));
+      session.saved(new Stored(owner, key, old.etag(), now, principal));
       return;
     }
     Items items = collections.of(owner).expiringAfter(ttl);
@@ -227,13 +224,9 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
       }
       // A new ID needs no stamp. That of the principal is outdated after a change of the password.
       String stamp = keepsOwner ? "" : person.map(HoldfastUser::stamp).orElse("");
-      if (!keepsOwner && person.filter(user -> "".equals(user.stamp())).isPresent()) {
-        // A node before 0.6.0 would store a session that no ban ends.
-        throw new IllegalStateException("logins need a cluster whose upgrade to 0.6.0 is final");
-      }
-      Items stamped = items.withSessionStamp(stamp);
-      boolean isLogin = marksLogins && !stamp.isEmpty();
-      write.put(isLogin ? stamped.asLogin() : stamped, owner, key, encode(session));
+      // Only a login may evict another session.
+      Items target = stamp.isEmpty() ? items : items.withSessionStamp(stamp).asLogin();
+      write.put(target, owner, key, encode(session));
     } else if (session.isChanged()) {
       write.replace(items.ifMatch(old.etag()), owner, key, encode(session));
     } else {
@@ -244,6 +237,6 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
           name -> write.put(items, owner, SessionKeys.indexOf(name) + key, new byte[0]));
     }
     String etag = write.commit().itemEtags().get(owner);
-    session.saved(new Stored(owner, key, etag, session.getLastAccessedTime(), 0, principal));
+    session.saved(new Stored(owner, key, etag, session.getLastAccessedTime(), principal));
   }
 }

@@ -11,7 +11,6 @@ import dev.holdfast.v1.CreateRealmRequest;
 import dev.holdfast.v1.RealmServiceGrpc;
 import java.util.Optional;
 import java.util.UUID;
-import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
@@ -33,18 +32,15 @@ public class HoldfastTestNodeAutoConfiguration {
   Holdfast holdfast(
       TestNode node,
       HoldfastProperties properties,
-      ObjectProvider<SettingsCustomizer> customizers,
-      ListableBeanFactory beans) {
+      ObjectProvider<SettingsCustomizer> customizers) {
     Settings settings = node.settings();
     Optional.ofNullable(properties.timeout()).ifPresent(settings::timeout);
     customizers.orderedStream().forEach(one -> one.customize(settings));
     // No customizer may lead a test to a real cluster.
     settings.endpoints(node.endpoint()).adminEndpoints(node.adminEndpoint());
     Holdfast holdfast = settings.realm("test-" + UUID.randomUUID()).connect();
-    var sessions = Collection.newBuilder().setUniqueKeys(true);
-    if (beans.getBeanNamesForType(HoldfastLogins.class).length > 0) {
-      sessions.setSessions(true).setDefaultTtl(Duration.newBuilder().setSeconds(1_800));
-    }
+    var sessions = Collection.newBuilder().setUniqueKeys(true).setSessions(true);
+    sessions.setDefaultTtl(Duration.newBuilder().setSeconds(1_800));
     var request = CreateRealmRequest.newBuilder();
     request
         .setUpdateMask(FieldMask.newBuilder().addPaths("config.collections"))

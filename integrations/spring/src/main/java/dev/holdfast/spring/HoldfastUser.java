@@ -20,7 +20,7 @@ public class HoldfastUser extends User {
 
   private final String displayName;
 
-  /** The account's session stamp at the login. Null if the released wiring has made this. */
+  /** The account's session stamp at the login. No session admits a principal without one. */
   private final String stamp;
 
   /** False once it was stored and read, until the store has confirmed it. */
@@ -28,9 +28,6 @@ public class HoldfastUser extends User {
 
   /** The ID of the session from which this request has read it. Null after a login. */
   transient volatile String sessionId;
-
-  /** The released wiring stores this in place of a stamp. */
-  volatile String passwordVersion;
 
   /**
    * Signs the {@link FreshCookie} of a remembered login. Empty for any other login, and null if
@@ -50,7 +47,6 @@ public class HoldfastUser extends User {
 
   HoldfastUser(HoldfastUser original, Collection<? extends GrantedAuthority> authorities) {
     this(original.getUsername(), original.displayName, authorities, original.stamp);
-    passwordVersion = original.passwordVersion;
     cookieKey = original.cookieKey;
     sessionId = original.sessionId;
   }

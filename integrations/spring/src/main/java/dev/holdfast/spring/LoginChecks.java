@@ -22,7 +22,7 @@ import org.springframework.security.authentication.password.CompromisedPasswordE
 import org.springframework.security.core.SpringSecurityMessageSource;
 
 /** The steps that all checks of a login share. Every refusal looks the same to the person. */
-class LoginChecks implements MessageSourceAware {
+final class LoginChecks implements MessageSourceAware {
   private static final System.Logger LOG = System.getLogger(LoginChecks.class.getName());
 
   /** The reasons that mean a change of the account during the check. */
@@ -70,16 +70,12 @@ class LoginChecks implements MessageSourceAware {
   }
 
   /** Waits until the login has taken the minimum time of a failure. */
-  BadCredentialsException refusal(long startNs) {
+  private BadCredentialsException refusal(long startNs) {
     try {
       TimeUnit.NANOSECONDS.sleep(startNs + failureTime.toNanos() - System.nanoTime());
     } catch (InterruptedException stopping) {
       Thread.currentThread().interrupt();
     }
-    return refusal();
-  }
-
-  BadCredentialsException refusal() {
     return new BadCredentialsException(
         messages.getMessage(
             "AbstractUserDetailsAuthenticationProvider.badCredentials", "Bad credentials"));
@@ -91,20 +87,17 @@ class LoginChecks implements MessageSourceAware {
     }
   }
 
-  /** Replaces an outdated hash of the record's password. Returns the new hash, if there is one. */
-  Optional<String> rehash(LoginRecord login, String password) {
+  /** Replaces an outdated hash of the record's password. */
+  void rehash(LoginRecord login, String password) {
     if (!Passwords.isOutdated(hashOf(login))) {
-      return Optional.empty();
+      return;
     }
-    String fresh = Passwords.hash(password);
     try {
-      holdfast.credentials().rehash(login, fresh);
-      return Optional.of(fresh);
+      holdfast.credentials().rehash(login, Passwords.hash(password));
     } catch (HoldfastException.Unavailable later) {
       LOG.log(
           Level.INFO,
           "the account " + login.accountId() + " keeps its old hash: " + later.getMessage());
-      return Optional.empty();
     }
   }
 

@@ -2,7 +2,6 @@ package dev.holdfast.spring;
 
 import dev.holdfast.Credentials;
 import dev.holdfast.Factor;
-import dev.holdfast.HoldfastException;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
 import dev.holdfast.Sessions;
@@ -59,20 +58,12 @@ final class PasswordProvider extends AbstractUserDetailsAuthenticationProvider {
     Credentials credentials = admissions.holdfast().credentials();
     Sessions sessions =
         admissions.holdfast().sessions(admissions.properties().session().collection());
-    var old = login.password().orElseThrow();
     if (user.sessionId != null) {
-      try {
-        credentials.requiring(sessions, user.sessionId).replace(login.accountId(), old, next);
-        return;
-      } catch (HoldfastException refused) {
-        // Until the upgrade to 0.7.0 is final, only the old password's etag guards the change.
-        if (!refused.reason().equals("UPGRADE_UNFINISHED")) {
-          throw refused;
-        }
-      }
+      credentials = credentials.requiring(sessions, user.sessionId);
+    } else if (sessionId != null) {
+      credentials = credentials.keeping(sessions, sessionId);
     }
-    (sessionId == null ? credentials : credentials.keeping(sessions, sessionId))
-        .replace(login.accountId(), old, next);
+    credentials.replace(login.accountId(), login.password().orElseThrow(), next);
   }
 
   private Optional<HoldfastUser> logIn(String typed, String password) {

@@ -11,8 +11,7 @@ import java.util.Optional;
 import org.springframework.security.core.Authentication;
 
 /**
- * A login that has passed its first factor. The session keeps it. Instances of release 0.6.0 may
- * share that session, so it has no class that they lack.
+ * A login that has passed its first factor. The session keeps it.
  *
  * @param stamp the account's session stamp at that check
  * @param method the first factor. Null if release 0.6.0 has stored this, and so is all that follows

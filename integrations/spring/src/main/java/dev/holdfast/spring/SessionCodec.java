@@ -26,8 +26,8 @@ import org.springframework.session.Session;
 import org.springframework.util.ClassUtils;
 
 /**
- * The stored form of a session: a format byte, two times, the attributes, and a revision of its
- * account. It lacks the ID. Release 0.4.0 neither writes nor reads the revision.
+ * The stored form of a session: a format byte, two times, the attributes, and a mark of the
+ * cluster. It lacks the ID. A session of release 0.4.0 also lacks the mark.
  *
  * <p>Spring's own attributes need Java serialization. A filter admits only enums and listed
  * classes, so a program that can write the collection cannot make this one create other objects.
@@ -88,15 +88,8 @@ final class SessionCodec {
               "dev.holdfast.spring.",
               "HoldfastUser HoldfastOAuth2User HoldfastOidcUser PendingLogin"));
 
-  /**
-   * The revision is that of the last check for undone merges, or 0. {@link HoldfastSessions} needs
-   * none, and stores the {@link SessionCollections#clusterMark} in its place.
-   */
-  record Decoded(MapSession values, long revision) {
-    long clusterMark() {
-      return revision;
-    }
-  }
+  /** The mark is a {@link SessionCollections#clusterMark}, or 0 if the session has none. */
+  record Decoded(MapSession values, long clusterMark) {}
 
   private record OfClass(
       Class<?> serialClass, long arrayLength, long depth, long references, long streamBytes)
@@ -166,7 +159,7 @@ final class SessionCodec {
   }
 
   /** Refuses what {@link #decode} would refuse, so the request that stores it gets the error. */
-  byte[] encode(Session session, long revision) {
+  byte[] encode(Session session, long clusterMark) {
     var bytes = new ByteArrayOutputStream();
     try (var out = new WithPlainFailures(bytes)) {
       out.writeByte(FORMAT);
@@ -177,7 +170,7 @@ final class SessionCodec {
         out.writeUTF(name);
         out.writeObject(session.getAttribute(name));
       }
-      out.writeLong(revision);
+      out.writeLong(clusterMark);
       out.flush();
       decode(session.getId(), bytes.toByteArray());
       return bytes.toByteArray();

@@ -12,7 +12,6 @@ import dev.holdfast.v1.CollectionOwner;
 import dev.holdfast.v1.Item;
 import dev.holdfast.v1.ItemServiceGrpc;
 import dev.holdfast.v1.LookupItemRequest;
-import io.grpc.Status;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.time.Instant;
@@ -41,10 +40,6 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
    * @param account that of the owner, or null if it was not read
    */
   record Found(String owner, byte[] data, String etag, Instant time, Slide slide, Account account) {
-    Found(String owner, byte[] data, String etag, Instant time) {
-      this(owner, data, etag, time, null, null);
-    }
-
     Found(Item item, Timestamp checkTime, Account account) {
       this(
           idIn(item.getName()),
@@ -116,18 +111,18 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
     }
   }
 
-  /** A wrong declaration or role stops the application's start. An outage does not. */
+  /** A wrong declaration or role, or an old server, stops the start. An outage does not. */
   void check(Duration ttl) {
     try {
       holdfast.logins().only().findById(unusedName());
-      if (!rules(properties.collection()).map(Collection::getSessions).orElse(true)) {
+      if (!rules(properties.collection()).getSessions()) {
         throw new IllegalStateException(
             "holdfast.session.collection: %s is no collection of sessions, and cannot become one."
                     .formatted(properties.collection())
-                + " If it exists, set the property to a new name. Once the upgrade to 0.6.0 is"
-                + " final, run: holdfast collection set NAME --sessions --default-ttl 30m");
+                + " If it exists, set the property to a new name."
+                + " Run: holdfast collection set NAME --sessions --default-ttl 30m");
       }
-      if (!rules(properties.guestCollection()).map(one -> takesGuests(one, ttl)).orElse(true)) {
+      if (!takesGuests(rules(properties.guestCollection()), ttl)) {
         throw new IllegalStateException(
             "visitors can get no sessions. Run: holdfast collection set "
                 + properties.guestCollection()
@@ -141,34 +136,22 @@ record SessionCollections(Holdfast holdfast, HoldfastProperties.Sessions propert
     }
   }
 
-  /** Whether the first collection is known to be one of sessions. */
-  boolean isOfSessions() {
-    return rules(properties.collection()).filter(Collection::getSessions).isPresent();
-  }
-
   /** The absolute timeout of the sessions of accounts, if they have one. */
   Optional<Duration> absoluteTimeout() {
-    return rules(properties.collection())
+    return Optional.of(rules(properties.collection()))
         .filter(Collection::hasTtlMax)
         .map(rules -> Slide.duration(rules.getTtlMax()));
   }
 
-  /**
-   * Empty: the node is older than 0.7.0, and cannot tell. It still refuses a wrong write. A
-   * collection that is not declared has the default instance.
-   */
-  private Optional<Collection> rules(String name) {
+  /** A collection that is not declared has the default instance. */
+  private Collection rules(String name) {
     try {
-      return Optional.of(holdfast.items(name).rules());
+      return holdfast.items(name).rules();
     } catch (HoldfastException refused) {
-      if (refused.reason().equals("INVALID_FIELD")) {
-        return Optional.of(Collection.getDefaultInstance());
-      }
-      if (refused.code() != Status.Code.UNIMPLEMENTED) {
+      if (!refused.reason().equals("INVALID_FIELD")) {
         throw refused;
       }
-      LOG.log(Level.INFO, "cannot check the collection " + name + " on a node before 0.7.0");
-      return Optional.empty();
+      return Collection.getDefaultInstance();
     }
   }
 

@@ -1,10 +1,9 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.Holdfast;
-import java.util.Optional;
 
 /** A bean that tells the health entry about the sessions. */
 interface SessionHealth {
-  /** Why people get no sessions, if they get none. */
-  Optional<String> trouble(Holdfast client);
+  /** Throws a {@code HoldfastException} if people get no sessions. */
+  void check(Holdfast client);
 }

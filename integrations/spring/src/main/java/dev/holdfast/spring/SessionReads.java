@@ -69,7 +69,7 @@ record SessionReads(
     values.setLastAccessedTime(found.time());
     hintInNewIds(values);
     var principal = SessionLogins.nameOf(values);
-    var stored = new Stored(found.owner(), key, found.etag(), found.time(), 0, principal);
+    var stored = new Stored(found.owner(), key, found.etag(), found.time(), principal);
     var session = new HoldfastSession(values, stored);
     session.setSlide(found.slide());
     return session;
@@ -114,7 +114,7 @@ record SessionReads(
    * after a switch of users, needs a read. The result has no fields unless authorities need them.
    */
   private Optional<Account> accountOf(HoldfastUser user, Found found) {
-    // The released wiring has made the principals without a stamp.
+    // Releases up to 0.7.0 could store a principal without a stamp. No ban would reach it.
     if (user.stamp() == null) {
       return Optional.empty();
     }

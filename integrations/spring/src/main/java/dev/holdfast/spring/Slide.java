@@ -22,9 +22,9 @@ record Slide(SlideSessionRequest request, Duration idleTimeout, boolean isDue) {
   /** How long a request waits for its slide. */
   private static final Duration TIMEOUT = Duration.ofSeconds(1);
 
-  /** Null for a guest, and until the upgrade to 0.7.0 is final. */
+  /** Null for a guest, and for a session with a fixed end. */
   static Slide of(Item item, Timestamp checkTime) {
-    if (item.getSession().getId().isEmpty() || !item.getSession().hasIdleTimeout()) {
+    if (!item.getSession().hasIdleTimeout()) {
       return null;
     }
     var request = SlideSessionRequest.newBuilder().setName(item.getName()).setEtag(item.getEtag());

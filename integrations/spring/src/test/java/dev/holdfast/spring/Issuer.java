@@ -16,8 +16,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.stream.Stream;
-import org.springframework.security.oauth2.client.registration.ClientRegistration;
-import org.springframework.security.oauth2.core.AuthorizationGrantType;
 import org.springframework.security.oauth2.jwt.JwtClaimsSet;
 import org.springframework.security.oauth2.jwt.JwtEncoderParameters;
 import org.springframework.security.oauth2.jwt.NimbusJwtEncoder;
@@ -26,7 +24,6 @@ import org.springframework.web.util.UriComponentsBuilder;
 /** An OpenID provider on the loopback address, at which one person is logged in already. */
 final class Issuer implements AutoCloseable {
   volatile String subject;
-  volatile String audience = "library";
   volatile String email = "person@example.com";
 
   private final HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
@@ -53,19 +50,6 @@ final class Issuer implements AutoCloseable {
           call.close();
         });
     server.start();
-  }
-
-  ClientRegistration registration() {
-    return ClientRegistration.withRegistrationId("town")
-        .clientId("library")
-        .clientSecret("made-up")
-        .scope("openid")
-        .authorizationGrantType(AuthorizationGrantType.AUTHORIZATION_CODE)
-        .redirectUri("{baseUrl}/login/oauth2/code/town")
-        .authorizationUri(address + "/auth")
-        .tokenUri(address + "/token")
-        .jwkSetUri(address + "/keys")
-        .build();
   }
 
   /** Registers it as {@code town} with OIDC, and as {@code hub} without. */
@@ -114,7 +98,7 @@ final class Issuer implements AutoCloseable {
         JwtClaimsSet.builder()
             .issuer(address)
             .subject(subject)
-            .audience(List.of(audience))
+            .audience(List.of("library"))
             .issuedAt(Instant.now())
             .expiresAt(Instant.now().plusSeconds(600))
             .claim("nonce", Objects.toString(nonce))

@@ -20,6 +20,8 @@ import java.util.function.Consumer;
 import org.junit.jupiter.api.Test;
 import org.springframework.security.authentication.BadCredentialsException;
 import org.springframework.security.authentication.InternalAuthenticationServiceException;
+import org.springframework.security.authentication.password.CompromisedPasswordDecision;
+import org.springframework.security.authentication.password.CompromisedPasswordException;
 
 class LoginsTest extends WithNode {
   @Test
@@ -83,6 +85,16 @@ class LoginsTest extends WithNode {
           assertRefused(id, PASSWORD);
           assertNull(holdfast.logins().findById(id).orElseThrow().activity().lastSuccess(), id);
         });
+  }
+
+  @Test
+  void aLeakedPasswordIsRefusedOnlyOnceItIsKnownToBeRight() {
+    var logins =
+        provider(account -> List.of(), Duration.ZERO, any -> new CompromisedPasswordDecision(true));
+    assertThrows(BadCredentialsException.class, () -> logins.authenticate(request("ada", "wrong")));
+    assertThrows(
+        CompromisedPasswordException.class, () -> logins.authenticate(request("ada", PASSWORD)));
+    assertNull(holdfast.logins().findById("ada").orElseThrow().activity().lastSuccess());
   }
 
   @Test

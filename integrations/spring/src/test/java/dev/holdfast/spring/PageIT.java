@@ -109,7 +109,7 @@ class PageIT extends WithNode {
     String hash = "--staff.hash={noop}quiet";
     String[] boss = {"Authorization", "Basic Ym9zczpxdWlldA=="};
     for (String name : List.of("Customers", "Staff")) {
-      try (Site site = start(withoutOauth2, "apps." + name, withLogins(List.of(hash)))) {
+      try (Site site = start(withoutOauth2, "apps." + name, arguments(List.of(hash)))) {
         Site.Device ada = site.device().logIn("ada", "&remember-me=on");
         assertEquals("account ada", ada.who());
         assertThat(ada.cookies.get("SESSION").getMaxAge()).isPositive();
@@ -121,7 +121,7 @@ class PageIT extends WithNode {
         assertThat(log("apps." + name)).doesNotContain(" WARN ", " ERROR ");
       }
     }
-    try (Site site = start(classPath(version), "apps.Social", withLogins(issuer.arguments()))) {
+    try (Site site = start(classPath(version), "apps.Social", arguments(issuer.arguments()))) {
       assertEquals("account ada", site.device().logIn("ada", "").who());
       String who = issuer.logIn(site.device(), "town", "4711").who();
       Account made = holdfast.accounts().lookupExternal(issuer.address, "4711").orElseThrow();
@@ -135,7 +135,7 @@ class PageIT extends WithNode {
   void thePagesRolesAndCodesWork(String version) throws Exception {
     holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
     String withoutOauth2 = classPath(version).replaceAll(":[^:]*(oauth2|nimbus)[^:]*", "");
-    try (Site site = start(withoutOauth2, "apps.Careful", withLogins(List.of()))) {
+    try (Site site = start(withoutOauth2, "apps.Careful", arguments(List.of()))) {
       Site.Device ada = site.device().logIn("ada", "");
       ada.post("/code", "code=wrong");
       assertEquals(Site.OUT, ada.who());
@@ -152,7 +152,7 @@ class PageIT extends WithNode {
   void anOwnLoginPageWorksWithEachWay(String version) throws Exception {
     resetPassword("ada");
     holdfast.accounts().update("ada", draft -> draft.external(issuer.address, "1815"));
-    try (Site site = start(classPath(version), "apps.OwnPage", withLogins(issuer.arguments()))) {
+    try (Site site = start(classPath(version), "apps.OwnPage", arguments(issuer.arguments()))) {
       assertEquals("account ada", site.device().logIn("ada", "").who());
       assertEquals("account ada", issuer.logIn(site.device(), "town", "1815").who());
       Site.Device device = site.device();
@@ -164,23 +164,28 @@ class PageIT extends WithNode {
 
   @TestFactory
   Stream<DynamicTest> noCellAdmitsUnderTheNewestBootAfterAotProcessing() throws Exception {
-    Site site = processed(versions()[1], "apps.Everything", withLogins(issuer.arguments()));
+    Site site = processed(versions()[1], "apps.Everything", arguments(issuer.arguments()));
     return new Ways(this, site, issuer).all(true);
   }
 
   @Test
   void theOldestBootWorksAfterAotProcessing() throws Exception {
-    try (Site site = processed(versions()[0], "apps.Everything", withLogins(issuer.arguments()))) {
+    try (Site site = processed(versions()[0], "apps.Everything", arguments(issuer.arguments()))) {
       assertEquals("account ada", site.device().logIn("ada", "").who());
     }
   }
 
   @ParameterizedTest
   @MethodSource("versions")
-  void theReleasedWiringWorksWithAnOwnBeanAfterAotProcessing(String version) throws Exception {
-    try (Site site = processed(version, "apps.Of040$ManagerBean", arguments(List.of()))) {
-      assertEquals("account ada", site.device().logIn("ada", "").who());
-    }
+  void withoutTheBeanTheStartFailsWithTheSteps(String version) throws Exception {
+    List<String> command = new ArrayList<>(Processes.java(classPath(version), "apps.Main"));
+    command.addAll(
+        List.of("apps.WithoutLogins$OwnTable", "--server.address=127.0.0.1", "--server.port=0"));
+    command.addAll(arguments(List.of()));
+    Process process = processes.start("refused", Map.of(), command);
+    Processes.await("the end", () -> !process.isAlive());
+    assertEquals(1, process.exitValue());
+    assertThat(log("refused")).contains("needs a HoldfastLogins bean", "logins.configurer()");
   }
 
   private Site processed(String version, String name, List<String> arguments) throws Exception {

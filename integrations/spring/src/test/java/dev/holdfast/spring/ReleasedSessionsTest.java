@@ -34,8 +34,7 @@ class ReleasedSessionsTest extends WithNode {
       Files.write(RELEASES.resolve(newRelease).resolve(FILE), codec.encode(afterLogin(), 0));
     }
     assertEquals(
-        "a56145270ce6b3bebd1dd012b73948677dd618d496488bc608a3cb43ce3547dd",
-        HoldfastSessionRepository.keyOf("id"));
+        "a56145270ce6b3bebd1dd012b73948677dd618d496488bc608a3cb43ce3547dd", SessionKeys.of("id"));
     List<Path> samples;
     try (var folders = Files.list(RELEASES)) {
       samples = folders.map(folder -> folder.resolve(FILE)).filter(Files::exists).toList();

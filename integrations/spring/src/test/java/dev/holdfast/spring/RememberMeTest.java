@@ -64,14 +64,14 @@ class RememberMeTest extends WithNode {
     try (Site site = new Site(Site.addressOf(plain), plain::close)) {
       assertEquals(expected, story(site));
     }
-    try (Site site = Site.of(Shop.class, withLogins(List.of()))) {
+    try (Site site = Site.of(Shop.class, arguments(List.of()))) {
       assertEquals(expected, story(site));
     }
   }
 
   @Test
   void itIsWeakAfterTheUsualTimeoutWithoutARequest() throws Exception {
-    List<String> arguments = withLogins(List.of("--server.servlet.session.timeout=4s"));
+    List<String> arguments = arguments(List.of("--server.servlet.session.timeout=4s"));
     try (Site site = Site.of(Shop.class, arguments)) {
       // The first login of a process may take longer than the timeout.
       site.device().logIn("ada", "");
@@ -88,7 +88,7 @@ class RememberMeTest extends WithNode {
 
   @Test
   void onlyItsOwnUnchangedCookieMakesALoginStrong() throws Exception {
-    try (Site site = Site.of(Shop.class, withLogins(List.of()))) {
+    try (Site site = Site.of(Shop.class, arguments(List.of()))) {
       Site.Device device = site.device().logIn("ada", REMEMBER);
       String own = device.cookies.get(FRESH).getValue();
       String other = site.device().logIn("ada", REMEMBER).cookies.get(FRESH).getValue();

@@ -98,7 +98,7 @@ class SessionCodecTest {
             + "000161"
             + "74000162";
     SessionCodec.Decoded decoded = codec().decode("id", HexFormat.of().parseHex(stored));
-    assertEquals(0, decoded.revision());
+    assertEquals(0, decoded.clusterMark());
     Session session = decoded.values();
     assertEquals(Instant.ofEpochSecond(1), session.getCreationTime());
     assertEquals(Duration.ofMinutes(1), session.getMaxInactiveInterval());
@@ -130,7 +130,7 @@ class SessionCodecTest {
             new HashMap<>(Map.of('c', true)));
     SessionCodec.Decoded decoded = codec().decode("id", codec().encode(with(values), 7));
     assertEquals(values, decoded.values().getAttribute("a"));
-    assertEquals(7, decoded.revision());
+    assertEquals(7, decoded.clusterMark());
   }
 
   @Test
@@ -161,7 +161,7 @@ class SessionCodecTest {
     Object deep = Stream.<Object>iterate("x", List::of).skip(30).findFirst().orElseThrow();
     assertThrows(IllegalArgumentException.class, () -> codec().encode(with(deep), 0));
     byte[] stored = codec().encode(with(new long[0]), 0);
-    // The array's length has four bytes, and the block with the revision ten.
+    // The array's length has four bytes, and the block with the cluster's mark ten.
     stored[stored.length - 14] = 0x7f;
     String why = assertThrows(IOException.class, () -> codec().decode("id", stored)).getMessage();
     assertTrue(why.contains("too large") && !why.contains("allowed-classes"), why);

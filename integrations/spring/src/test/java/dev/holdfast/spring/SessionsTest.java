@@ -11,32 +11,30 @@ import static org.springframework.security.web.context.HttpSessionSecurityContex
 
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
-import dev.holdfast.Items;
+import dev.holdfast.Sessions;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.testing.Processes;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.Arrays;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.function.Consumer;
+import java.util.function.BiConsumer;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.security.authentication.TestingAuthenticationToken;
 import org.springframework.security.core.Authentication;
 import org.springframework.security.core.context.SecurityContextImpl;
-import org.springframework.security.web.authentication.preauth.PreAuthenticatedAuthenticationToken;
 import org.springframework.security.web.authentication.switchuser.SwitchUserGrantedAuthority;
 import org.springframework.session.Session;
 
 class SessionsTest extends WithNode {
-  private HoldfastSessionRepository sessions;
+  private HoldfastSessions sessions;
 
   @BeforeEach
   void open() {
-    sessions = repository("guests", false);
+    sessions = repository(holdfast);
   }
 
   @Test
@@ -63,47 +61,23 @@ class SessionsTest extends WithNode {
       }
     }
     assertEquals(2, items("ada").size());
-    assertEquals(Optional.empty(), holdfast.accounts().get("guests"));
   }
 
-  @Test
-  void noLateSaveBringsASessionBack() {
-    List<Consumer<String>> logouts =
-        List.of(sessions::deleteById, id -> sessions.logOutEverywhere("ada"));
-    List<Consumer<Session>> edits =
-        List.of(
-            late -> late.setAttribute("late", true),
-            late -> late.setLastAccessedTime(Instant.now().plusSeconds(600)),
-            late -> late.removeAttribute(SPRING_SECURITY_CONTEXT_KEY),
-            Session::changeSessionId);
-    for (var logout : logouts) {
-      for (var edit : edits) {
-        HoldfastSession late = loggedIn("ada");
-        logout.accept(late.getId());
-        logout.accept(late.getId());
-        edit.accept(late);
-        sessions.save(late);
-        sessions.save(late);
-        assertNull(sessions.findById(late.getId()));
-        assertEquals(List.of(), items("ada"));
-      }
-    }
-  }
-
-  /** Only the first save happens, as if an outage had followed it. */
   @Test
   void aLoginThatAResetOvertakesGetsNoSession() {
     Authentication slow = logIn("ada", PASSWORD);
     holdfast.credentials().setPassword("ada", Passwords.hash("newer"));
-    sessions.logOutEverywhere("ada");
     for (boolean changesId : List.of(true, false)) {
       HoldfastSession session = sessions.createSession();
       sessions.save(session);
       if (changesId) {
         session.changeSessionId();
       }
+      String visitor = session.stored().key();
       save(session, slow);
-      assertNull(sessions.findById(session.getId()));
+      // The visitor's session stays as it was.
+      assertNull(sessions.findById(SessionKeys.HANDLE + visitor).getAttribute(CONTEXT));
+      assertEquals(changesId, sessions.findById(session.getId()) == null);
       assertEquals(List.of(), items("ada"));
     }
   }
@@ -139,59 +113,6 @@ class SessionsTest extends WithNode {
   }
 
   @Test
-  void undoingAMergeEndsTheSessionsOfTheSurvivor() throws Exception {
-    holdfast.accounts().create("heir", draft -> {});
-    command("account merge heir ada");
-    // Another way to log in, such as a mailed link, leaves no password to check.
-    List<HoldfastSession> during = Stream.generate(sessions::createSession).limit(3).toList();
-    during.forEach(session -> save(session, new PreAuthenticatedAuthenticationToken("heir", "")));
-    storeAsRelease040(during.get(1));
-    holdfast.accounts().update("heir", draft -> draft.displayName("Heir"));
-    HoldfastSession late = sessions.findById(during.get(2).getId());
-
-    command("account unmerge ada");
-    holdfast.accounts().update("heir", draft -> draft.displayName("Heiress"));
-    late.changeSessionId();
-    sessions.save(late);
-    for (Session session : List.of(during.get(0), during.get(1), late)) {
-      assertNull(sessions.findById(session.getId()));
-    }
-    assertEquals(List.of(), items("heir"));
-
-    for (boolean isOld : List.of(true, false)) {
-      HoldfastSession after = sessions.createSession();
-      save(after, new PreAuthenticatedAuthenticationToken("heir", ""));
-      if (isOld) {
-        storeAsRelease040(after);
-      }
-      assertNotNull(sessions.findById(after.getId()));
-    }
-  }
-
-  @Test
-  void aSessionOutlastsOtherChangesAndChecksEachOnce() throws Exception {
-    String id = loggedIn("ada").getId();
-    holdfast.accounts().create("bob", draft -> {});
-    command("account merge ada bob");
-    sessions.save(sessions.findById(id));
-    assertFalse(sessions.findById(id).isChanged());
-  }
-
-  @Test
-  void aSessionSurvivesOnlyALockoutAndOnlyIfAllowed() {
-    var lenient = repository("guests", true);
-    List<String> ids = Stream.generate(() -> loggedIn("ada").getId()).limit(3).toList();
-    holdfast.accounts().restrict("ada", "login_failures");
-    assertNotNull(lenient.findById(ids.get(0)));
-    assertNull(sessions.findById(ids.get(0)));
-    holdfast.accounts().restrict("ada", "fraud");
-    assertNull(lenient.findById(ids.get(1)));
-    holdfast.accounts().unrestrict("ada", "fraud");
-    holdfast.accounts().delete("ada");
-    assertNull(lenient.findById(ids.get(2)));
-  }
-
-  @Test
   void concurrentRequestsKeepEachOthersChanges() {
     HoldfastSession first = loggedIn("ada");
     first.setAttribute("removed", true);
@@ -216,7 +137,8 @@ class SessionsTest extends WithNode {
     sessions.save(session);
     assertEquals(first, items("ada").get(0));
     Processes.await("a later time", () -> Instant.now().isAfter(first.updateTime().plusMillis(50)));
-    session.setLastAccessedTime(session.getLastAccessedTime().plusSeconds(2));
+    session = sessions.findById(session.getId());
+    session.setLastAccessedTime(session.getLastAccessedTime().plusSeconds(61));
     sessions.save(session);
     assertTrue(expiry().isAfter(first.expireTime().orElseThrow()));
     assertTrue(
@@ -226,7 +148,8 @@ class SessionsTest extends WithNode {
     assertTrue(expiry().isAfter(Instant.now().plus(Duration.ofDays(3_000))));
     session.setMaxInactiveInterval(Duration.ofSeconds(1));
     sessions.save(session);
-    Processes.await("the expiry", () -> sessions.findById(session.getId()) == null);
+    String id = session.getId();
+    Processes.await("the expiry", () -> sessions.findById(id) == null);
   }
 
   @Test
@@ -247,60 +170,36 @@ class SessionsTest extends WithNode {
   }
 
   @Test
-  void noBarredAccountPassesForAGuest() throws Exception {
-    String early = of("bob").getId();
-    HoldfastSession signUp = of("bob");
-    person("bob", BCRYPT);
-    sessions.save(signUp);
-    assertNotNull(sessions.findById(signUp.getId()));
-    String viaKeycloak = of("f:holdfast:bob").getId();
-    holdfast.accounts().restrict("bob", "fraud");
-    List.of(early, signUp.getId(), viaKeycloak).forEach(id -> assertNull(sessions.findById(id)));
-    command("account purge bob --reason asked");
-    assertNull(sessions.findById(of("bob").getId()));
-    assertTrue(sessions.findByPrincipalName("bob").isEmpty());
-  }
-
-  @Test
-  void bothClicksOfADoubleClickLogIn() {
-    HoldfastSession form = sessions.createSession();
-    form.setAttribute("cart", "tea");
-    sessions.save(form);
-    for (HoldfastSession click : List.of(sessions.findById(form.getId()), form)) {
-      click.changeSessionId();
-      save(click, logIn("ada", PASSWORD));
-      assertEquals("tea", sessions.findById(click.getId()).getAttribute("cart"));
-    }
-  }
-
-  @Test
   void aSwitchedSessionEndsWithEitherPerson() {
-    holdfast.accounts().create("bob", draft -> {});
-    Authentication ada = logIn("ada", PASSWORD);
-    var source = new SwitchUserGrantedAuthority("ROLE_PREVIOUS_ADMINISTRATOR", ada);
-    var asBob = new TestingAuthenticationToken("bob", "", List.of(source));
-    List<Consumer<HoldfastSession>> ends =
+    person("bob", BCRYPT);
+    Sessions store = holdfast.sessions("sessions");
+    List<BiConsumer<HoldfastSession, Authentication>> ends =
         List.of(
-            session -> sessions.logOutEverywhere("bob"),
-            session -> sessions.logOutEverywhere("ada"),
-            late -> {
-              sessions.logOutEverywhere("ada");
+            (session, ada) -> store.endEverywhere("bob"),
+            (session, ada) -> store.endEverywhere("ada"),
+            (late, ada) -> {
+              store.endEverywhere("ada");
               save(late, ada);
             },
-            session -> holdfast.accounts().restrict("ada", "fraud"));
+            (session, ada) -> holdfast.accounts().restrict("ada", "fraud"));
     for (var end : ends) {
+      Authentication ada = logIn("ada", PASSWORD);
+      var source = new SwitchUserGrantedAuthority("ROLE_PREVIOUS_ADMINISTRATOR", ada);
+      Object bob = logIn("bob", PASSWORD).getPrincipal();
+      var asBob = new TestingAuthenticationToken(bob, "", List.of(source));
       HoldfastSession session = sessions.createSession();
       List.of(ada, asBob, ada, asBob).forEach(login -> save(session, login));
       assertNotNull(sessions.findById(session.getId()));
       assertTrue(sessions.findByPrincipalName("ada").isEmpty());
-      end.accept(session);
+      end.accept(session, ada);
       assertNull(sessions.findById(session.getId()));
     }
   }
 
   @Test
   void anIntervalOfZeroEndsASession() {
-    for (HoldfastSession session : List.of(of("ada"), of("admin"), sessions.createSession())) {
+    var all = List.of(loggedIn("ada"), of("admin"), sessions.createSession());
+    for (HoldfastSession session : all) {
       session.setMaxInactiveInterval(Duration.ZERO);
       sessions.save(session);
       assertNull(sessions.findById(session.getId()));
@@ -309,7 +208,7 @@ class SessionsTest extends WithNode {
 
   @Test
   void anUnreadableItemIsNoSession() {
-    holdfast.items("sessions").put("ada", HoldfastSessionRepository.keyOf("id"), "{}");
+    holdfast.items("sessions_guests").put("-", SessionKeys.of("id"), "{}");
     assertNull(sessions.findById("id"));
   }
 
@@ -334,68 +233,6 @@ class SessionsTest extends WithNode {
     }
   }
 
-  @Test
-  void guestsShareAnAccountUntilTheirCollectionIsDeclared() throws Exception {
-    command("collection set old --unique-keys true");
-    assertThrows(
-        IllegalStateException.class,
-        () -> repository("old", "ada", false).save(sessions.createSession()));
-    sessions = repository("old", "guests", false);
-    var otherProcess = repository("old", "guests", false);
-    HoldfastSession visitor = sessions.createSession();
-    visitor.setAttribute("cart", "tea");
-    sessions.save(visitor);
-    storeAsRelease040(visitor);
-    HoldfastSession admin = of("admin");
-    assertEquals("guests", otherProcess.findById(admin.getId()).stored().owner());
-
-    command(GUESTS.replace("sessions", "old"));
-    assertEquals("-", otherProcess.findById(of("admin").getId()).stored().owner());
-    assertEquals(2, sessions.findByPrincipalName("admin").size());
-    save(sessions.findById(visitor.getId()), logIn("ada", PASSWORD));
-    admin.setAttribute("moved", true);
-    sessions.save(admin);
-
-    command("account purge guests --reason unused");
-    assertEquals("ada", sessions.findById(visitor.getId()).stored().owner());
-    assertEquals(2, sessions.findByPrincipalName("admin").size());
-  }
-
-  @Test
-  void guestsGoOnGettingSessionsIfTheirCollectionIsDropped() throws Exception {
-    var otherProcess = repository("guests", false);
-    assertNotNull(otherProcess.findById(of("admin").getId()));
-    command("collection drop sessions_guests");
-    assertEquals("guests", otherProcess.findById(of("admin").getId()).stored().owner());
-  }
-
-  @Test
-  void aBanReachesAPrincipalThatIsNamedByAnIdentifier() throws Exception {
-    holdfast.accounts().update("ada", draft -> draft.username("countess"));
-    holdfast.accounts().create("namesake", draft -> draft.username("root"));
-    holdfast.accounts().delete("namesake");
-    assertNotNull(sessions.findById(of("root").getId()));
-    List<String> names = List.of("ADA@example.com", "countess");
-    List<String> ids = names.stream().map(name -> of(name).getId()).toList();
-    names.forEach(name -> assertEquals(1, sessions.findByPrincipalName(name).size()));
-    holdfast.accounts().restrict("ada", "fraud");
-    ids.forEach(id -> assertNull(sessions.findById(id)));
-    command("account purge ada --reason asked");
-    names.forEach(name -> assertNull(sessions.findById(of(name).getId())));
-  }
-
-  private HoldfastSessionRepository repository(String guests, boolean surviveLockout) {
-    return repository("sessions", guests, surviveLockout);
-  }
-
-  private HoldfastSessionRepository repository(String name, String guests, boolean surviveLockout) {
-    var properties = new HoldfastProperties.Sessions(true, name, guests, surviveLockout, List.of());
-    return new HoldfastSessionRepository(
-        new SessionOwners(holdfast, properties, null, "root"::equals),
-        Duration.ofHours(1),
-        getClass().getClassLoader());
-  }
-
   private HoldfastSession of(String principal) {
     HoldfastSession session = sessions.createSession();
     save(session, new TestingAuthenticationToken(principal, ""));
@@ -413,16 +250,8 @@ class SessionsTest extends WithNode {
     sessions.save(session);
   }
 
-  /** Cuts off the block with the revision. */
-  private void storeAsRelease040(HoldfastSession session) {
-    Items stored = sessions.items().ofAccounts();
-    String key = session.stored().key();
-    byte[] data = stored.lookup(key).orElseThrow().item().data();
-    stored.replace(Items.ANY_ACCOUNT, key, Arrays.copyOf(data, data.length - 10));
-  }
-
   private List<Item> items(String id) {
-    return sessions.items().of(id).list(id, "").toList();
+    return holdfast.items(id.equals("-") ? "sessions_guests" : "sessions").list(id, "").toList();
   }
 
   private Instant expiry() {

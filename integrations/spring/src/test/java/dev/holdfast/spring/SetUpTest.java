@@ -8,10 +8,17 @@ import static org.springframework.security.config.Customizer.withDefaults;
 import apps.Everything;
 import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
+import dev.holdfast.v1.CredentialServiceGrpc;
+import dev.holdfast.v1.GetLoginRecordRequest;
+import dev.holdfast.v1.GetLoginRecordResponse;
+import io.grpc.Server;
+import io.grpc.netty.shaded.io.grpc.netty.NettyServerBuilder;
+import io.grpc.stub.StreamObserver;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.net.HttpCookie;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -96,8 +103,6 @@ class SetUpTest extends WithNode {
     }
   }
 
-  static class Nothing {}
-
   @BeforeEach
   void addNoLines() {
     lines = http -> {};
@@ -126,7 +131,7 @@ class SetUpTest extends WithNode {
             "permitAll()", http -> configurerOf(http).secondFactor("/code"),
             "http.x509", http -> http.x509(withDefaults()));
     try (var issuer = new Issuer()) {
-      List<String> arguments = withLogins(issuer.arguments());
+      List<String> arguments = arguments(issuer.arguments());
       wrong.forEach(
           (message, line) -> {
             lines = line;
@@ -137,15 +142,17 @@ class SetUpTest extends WithNode {
 
   @Test
   void wrongBeansOrCollectionsFailTheStart() throws Exception {
-    List<String> right = withLogins(List.of());
+    List<String> right = arguments(List.of());
     assertFails("no filter chain admits accounts", Forgetful.class, right);
-    assertFails("@Bean HoldfastLogins", NoBean.class, right);
-    assertFails("needs a HoldfastLogins bean", Nothing.class, right);
+    var off = List.of("--holdfast.security.enabled=false", "--holdfast.session.enabled=false");
+    assertFails("exactly one such bean", NoBean.class, arguments(off));
     assertFails("does not ask the beans [manager]", OwnManager.class, right);
     assertFails("your own SessionRepository", OwnSessions.class, right);
     assertFails(
-        "enabled=false", Shop.class, withLogins(List.of("--holdfast.session.enabled=false")));
-    assertFails("sessions is no collection of sessions", Shop.class, arguments(List.of()));
+        "enabled=false", Shop.class, arguments(List.of("--holdfast.session.enabled=false")));
+    command("collection set plain --unique-keys true");
+    List<String> plain = arguments(List.of("--holdfast.session.collection=plain"));
+    assertFails("plain is no collection of sessions", Shop.class, plain);
     List<String> other = arguments(List.of("--holdfast.session.collection=other"));
     assertFails("--sessions", Shop.class, other);
     command("collection set other --sessions --default-ttl 30m");
@@ -154,9 +161,32 @@ class SetUpTest extends WithNode {
     assertFails("--ttl-max 30d", Shop.class, other);
   }
 
+  /** This server returns login records, but not the rules of a collection. */
+  @Test
+  void anOlderServerFailsTheStart() throws Exception {
+    var records =
+        new CredentialServiceGrpc.CredentialServiceImplBase() {
+          @Override
+          public void getLoginRecord(
+              GetLoginRecordRequest request, StreamObserver<GetLoginRecordResponse> out) {
+            var record = GetLoginRecordResponse.newBuilder().setName(request.getName());
+            out.onNext(record.setSessionStamp("any").build());
+            out.onCompleted();
+          }
+        };
+    var address = new InetSocketAddress("127.0.0.1", 0);
+    Server old = NettyServerBuilder.forAddress(address).addService(records).build().start();
+    try {
+      var arguments = List.of("--holdfast.endpoints=127.0.0.1:" + old.getPort());
+      assertFails("upgrade the servers first", Shop.class, arguments);
+    } finally {
+      old.shutdownNow();
+    }
+  }
+
   @Test
   void noBeanThatCouldRefuseAccountsIsIgnoredUnasked() throws Exception {
-    List<String> arguments = withLogins(List.of());
+    List<String> arguments = arguments(List.of());
     assertFails("does not ask the beans [rows]", StaffTable.class, arguments);
     lines = http -> configurerOf(http).ignoring("rows");
     try (Site site = Site.of(StaffTable.class, arguments)) {
@@ -169,7 +199,7 @@ class SetUpTest extends WithNode {
     var contexts = new HttpSessionSecurityContextRepository();
     contexts.setSpringSecurityContextKey("CUSTOMER");
     lines = http -> http.securityContext(all -> all.securityContextRepository(contexts));
-    try (Site site = Site.of(Shop.class, withLogins(List.of()))) {
+    try (Site site = Site.of(Shop.class, arguments(List.of()))) {
       Site.Device ada = site.device().logIn("ada", "");
       assertEquals("account ada", ada.who());
       holdfast.accounts().restrict("ada", "fraud");
@@ -195,7 +225,7 @@ class SetUpTest extends WithNode {
           }
         };
     lines = http -> http.securityContext(all -> all.securityContextRepository(contexts));
-    try (Site site = Site.of(Shop.class, withLogins(List.of()))) {
+    try (Site site = Site.of(Shop.class, arguments(List.of()))) {
       site.device().logIn("ada", "");
       assertEquals("ada", kept.get().getAuthentication().getName());
       assertEquals(Site.OUT, site.device().who());
@@ -204,7 +234,7 @@ class SetUpTest extends WithNode {
 
   @Test
   void withoutAPageASecondFactorIsAWrongPassword() throws Exception {
-    try (Site site = Site.of(Shop.class, withLogins(List.of()))) {
+    try (Site site = Site.of(Shop.class, arguments(List.of()))) {
       assertEquals("account ada", site.device().logIn("ada", "").who());
       holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
       assertEquals(Site.OUT, site.device().logIn("ada", "").who());

@@ -1,7 +1,6 @@
 package dev.holdfast.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
-import static org.assertj.core.api.Assertions.assertThatThrownBy;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -22,8 +21,6 @@ import java.security.KeyStore;
 import java.time.Duration;
 import java.util.Base64;
 import java.util.Collections;
-import java.util.List;
-import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
@@ -35,6 +32,8 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.boot.actuate.health.HealthIndicator;
 import org.springframework.boot.actuate.health.Status;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.autoconfigure.security.servlet.SecurityAutoConfiguration;
+import org.springframework.boot.autoconfigure.web.servlet.WebMvcAutoConfiguration;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.WebApplicationContextRunner;
 import org.springframework.boot.testcontainers.service.connection.ServiceConnection;
@@ -43,30 +42,31 @@ import org.springframework.mock.env.MockEnvironment;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.mock.web.MockHttpServletResponse;
 import org.springframework.security.authentication.AuthenticationProvider;
-import org.springframework.security.authentication.DisabledException;
-import org.springframework.security.authentication.ProviderManager;
-import org.springframework.security.authentication.RememberMeAuthenticationProvider;
-import org.springframework.security.authentication.RememberMeAuthenticationToken;
-import org.springframework.security.authentication.ott.GenerateOneTimeTokenRequest;
-import org.springframework.security.authentication.ott.InMemoryOneTimeTokenService;
-import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationProvider;
-import org.springframework.security.authentication.ott.OneTimeTokenAuthenticationToken;
-import org.springframework.security.core.authority.AuthorityUtils;
-import org.springframework.security.core.userdetails.User;
 import org.springframework.session.SessionRepository;
 import org.springframework.session.security.web.authentication.SpringSessionRememberMeServices;
 import org.springframework.session.web.http.CookieSerializer;
 
 class StarterTest extends WithNode {
   private WebApplicationContextRunner application() {
+    return starter().withUserConfiguration(RememberMeTest.Shop.class);
+  }
+
+  private WebApplicationContextRunner clientOnly() {
+    return starter()
+        .withPropertyValues("holdfast.security.enabled=false", "holdfast.session.enabled=false");
+  }
+
+  private WebApplicationContextRunner starter() {
     return new WebApplicationContextRunner()
         .withConfiguration(
             AutoConfigurations.of(
                 HoldfastAutoConfiguration.class,
+                HoldfastLoginsAutoConfiguration.class,
                 HoldfastMonitoringAutoConfiguration.class,
-                HoldfastSecurityAutoConfiguration.class,
-                HoldfastSessionAutoConfiguration.class,
-                HoldfastTestNodeAutoConfiguration.class))
+                HoldfastTestNodeAutoConfiguration.class,
+                HoldfastWiringAutoConfiguration.class,
+                SecurityAutoConfiguration.class,
+                WebMvcAutoConfiguration.class))
         .withPropertyValues(
             "holdfast.endpoints=" + node.endpoint(),
             "holdfast.realm=" + realm(),
@@ -76,13 +76,12 @@ class StarterTest extends WithNode {
   @ParameterizedTest
   @CsvSource({
     "tls-certificate=x, holdfast.tls-certificate",
-    "security.wiring=0.4, must be 0.4.0 or 0.5.0",
     "timeout=0s, holdfast.timeout",
     "token-file=token, a token needs TLS",
     "endpoints=, no endpoints",
     "realm=absent, REALM_NOT_FOUND",
-    "session.collection=absent, --unique-keys",
-    "session.collection=plain, --unique-keys",
+    "session.collection=absent, --sessions",
+    "session.collection=plain, --sessions",
     "session.allowed-classes=*, no class or package"
   })
   void aWrongSettingStopsTheStart(String setting, String message) throws Exception {
@@ -144,9 +143,8 @@ class StarterTest extends WithNode {
         "-----BEGIN CERTIFICATE-----\n%s\n-----END CERTIFICATE-----\n"
             .formatted(Base64.getMimeEncoder().encodeToString(any.getEncoded()));
     var response = new MockHttpServletResponse();
-    application()
+    clientOnly()
         .withPropertyValues(
-            "holdfast.session.enabled=false",
             "holdfast.timeout=5s",
             "holdfast.tls-ca=" + Files.writeString(directory.resolve("ca.pem"), pem))
         .withBean(TokenSupplier.class, () -> () -> "")
@@ -162,79 +160,31 @@ class StarterTest extends WithNode {
     assertEquals(503, response.getStatus());
   }
 
-  @Test
-  void theApplicationChoosesAuthoritiesAndTheTimeout() {
+  @ParameterizedTest
+  @CsvSource({"90, 90", "0, -1"})
+  void theApplicationChoosesTheTimeout(String setting, long seconds) {
     application()
-        .withPropertyValues("server.servlet.session.timeout=90")
-        .withBean(
-            AccountAuthorities.class,
-            () -> account -> AuthorityUtils.createAuthorityList("own_" + account.getAccountId()))
+        .withPropertyValues("server.servlet.session.timeout=" + setting)
         .run(
-            context -> {
-              var login =
-                  context
-                      .getBean(AuthenticationProvider.class)
-                      .authenticate(request("ada", PASSWORD));
-              assertEquals("[own_ada]", login.getAuthorities().toString());
-              assertEquals(
-                  Duration.ofSeconds(90),
-                  context
-                      .getBean(HoldfastSessionRepository.class)
-                      .createSession()
-                      .getMaxInactiveInterval());
-            });
+            context ->
+                assertEquals(
+                    Duration.ofSeconds(seconds),
+                    context
+                        .getBean(HoldfastSessions.class)
+                        .createSession()
+                        .getMaxInactiveInterval()));
   }
 
   @Test
-  void aPrincipalWithAnotherNameChangesItsPasswordAndNoTokenAdmitsItAfterABan() {
-    var remembered = new RememberMeAuthenticationToken("key", "ADA!", List.of());
-    var request = new MockHttpServletRequest();
-    request.setUserPrincipal(remembered);
-    var tokens = new InMemoryOneTimeTokenService();
-    var links = new OneTimeTokenAuthenticationProvider(tokens, id -> new User(id, "", List.of()));
+  void theHealthEntryNamesADroppedCollection() {
     application()
-        .withBean(PrincipalAccounts.class, () -> name -> Optional.of("ada"))
-        .withBean(
-            ProviderManager.class,
-            () -> new ProviderManager(new RememberMeAuthenticationProvider("key"), links))
         .run(
             context -> {
-              context.getBean(HoldfastPasswords.class).change(request, PASSWORD, "newer");
-              assertTrue(logIn("ada", "newer").isAuthenticated());
-              var manager = context.getBean(ProviderManager.class);
-              assertTrue(manager.authenticate(remembered).isAuthenticated());
-              for (String event : List.of("restrict ada fraud", "purge ada --reason asked")) {
-                command("account " + event);
-                assertThrows(DisabledException.class, () -> manager.authenticate(remembered));
-                var sent = tokens.generate(new GenerateOneTimeTokenRequest("ADA!"));
-                var link = new OneTimeTokenAuthenticationToken(sent.getTokenValue());
-                assertThrows(DisabledException.class, () -> manager.authenticate(link));
-              }
-            });
-  }
-
-  @Test
-  void theErrorAndTheHealthEntryNameALostGuestAccount() throws Exception {
-    command("collection set old --unique-keys true");
-    application()
-        .withPropertyValues("holdfast.session.collection=old")
-        .run(
-            context -> {
-              var sessions = context.getBean(HoldfastSessionRepository.class);
               var entry = context.getBean(HealthIndicator.class);
               assertEquals(Status.UP, entry.health().getStatus());
-              sessions.save(sessions.createSession());
-              String why = "";
-              for (String end : List.of("delete", "purge")) {
-                command("account " + end + " spring-guests --reason mistake");
-                why = (String) entry.health().getDetails().get("error");
-                assertThatThrownBy(() -> sessions.save(sessions.createSession()))
-                    .hasMessage(why)
-                    .hasMessageContaining("spring-guests");
-              }
-              command(why.split("run: holdfast ")[1]);
-              sessions.save(sessions.createSession());
-              assertEquals(Status.UP, entry.health().getStatus());
+              command("collection drop sessions_guests");
+              assertEquals(Status.DOWN, entry.health().getStatus());
+              assertThat(entry.health().toString()).contains("sessions_guests");
             });
   }
 
@@ -253,7 +203,7 @@ class StarterTest extends WithNode {
         .run(
             context -> {
               assertThat(context.getBean(Holdfast.class).accounts().get("ada")).isEmpty();
-              var sessions = context.getBean(HoldfastSessionRepository.class);
+              var sessions = context.getBean(HoldfastSessions.class);
               var session = sessions.createSession();
               sessions.save(session);
               assertThat(sessions.findById(session.getId()).stored().owner()).isEqualTo("-");
@@ -274,8 +224,7 @@ class StarterTest extends WithNode {
 
   @Test
   void eachPartCanBeLeftOut() {
-    application()
-        .withPropertyValues("holdfast.security.enabled=false", "holdfast.session.enabled=false")
+    clientOnly()
         .withClassLoader(
             new FilteredClassLoader(
                 "io.micrometer",

@@ -28,9 +28,8 @@ class StoredLoginsTest extends WithNode {
   private HoldfastSessions sessions;
 
   @BeforeEach
-  void open() throws Exception {
-    withLogins(List.of());
-    sessions = repository(holdfast, "logins");
+  void open() {
+    sessions = repository(holdfast);
   }
 
   @ParameterizedTest
@@ -119,8 +118,8 @@ class StoredLoginsTest extends WithNode {
   void aBanReachesAnAccountInAGuestsItem() {
     HoldfastSession session = save(sessions.createSession(), account("ada"));
     byte[] stored =
-        holdfast.items("logins").take(session.stored().key()).orElseThrow().item().data();
-    holdfast.items("logins_guests").put("-", session.stored().key(), stored);
+        holdfast.items("sessions").take(session.stored().key()).orElseThrow().item().data();
+    holdfast.items("sessions_guests").put("-", session.stored().key(), stored);
     holdfast.accounts().restrict("ada", "fraud");
     assertNull(sessions.findById(session.getId()));
   }
@@ -131,7 +130,7 @@ class StoredLoginsTest extends WithNode {
     sessions.save(cart);
     var staff = save(sessions.createSession(), new TestingAuthenticationToken("boss", ""));
     assertNotNull(sessions.findById(staff.getId()));
-    Items guests = holdfast.items("logins_guests");
+    Items guests = holdfast.items("sessions_guests");
     try (TestNode restored = new TestNode();
         Holdfast client = restored.settings().connect()) {
       prepare(client, restored);
@@ -139,7 +138,7 @@ class StoredLoginsTest extends WithNode {
         String key = session.stored().key();
         client.items("sessions_guests").put("-", key, guests.get("-", key).orElseThrow().data());
       }
-      HoldfastSessions later = repository(client, "sessions");
+      HoldfastSessions later = repository(client);
       assertNotNull(later.findById(cart.getId()));
       assertNull(later.findById(staff.getId()));
     }
@@ -148,12 +147,12 @@ class StoredLoginsTest extends WithNode {
   @Test
   void anUnchangedSessionSlidesAndKeepsItsEtag() throws Exception {
     HoldfastSession session = save(sessions.createSession(), account("ada"));
-    var before = holdfast.sessions("logins").check(session.getId()).orElseThrow().item();
+    var before = holdfast.sessions("sessions").check(session.getId()).orElseThrow().item();
     Thread.sleep(20);
     HoldfastSession later = sessions.findById(session.getId());
     later.setLastAccessedTime(Instant.now().plusSeconds(600));
     sessions.save(later);
-    var after = holdfast.sessions("logins").check(session.getId()).orElseThrow().item();
+    var after = holdfast.sessions("sessions").check(session.getId()).orElseThrow().item();
     assertEquals(before.etag(), after.etag());
     assertTrue(after.expireTime().orElseThrow().isAfter(before.expireTime().orElseThrow()));
   }
@@ -161,28 +160,19 @@ class StoredLoginsTest extends WithNode {
   @Test
   void aLoginEvictsTheOldestAndObeysTheAbsoluteTimeout() throws Exception {
     HoldfastSession oldest = save(sessions.createSession(), account("ada"));
-    command("collection set logins --items-max 2 --evict-oldest true --absolute-timeout 12h");
+    command("collection set sessions --items-max 2 --evict-oldest true --absolute-timeout 12h");
     // This write adds the session to the list for evictions. It keeps its ID and its start.
-    String id = holdfast.sessions("logins").list("ada").get(0).id();
+    String id = holdfast.sessions("sessions").list("ada").get(0).id();
     oldest.changeSessionId();
     sessions.save(oldest);
-    assertEquals(id, holdfast.sessions("logins").list("ada").get(0).id());
+    assertEquals(id, holdfast.sessions("sessions").list("ada").get(0).id());
     HoldfastSession remembered = sessions.createSession();
     remembered.setMaxInactiveInterval(Duration.ofDays(30));
     save(remembered, account("ada"));
     save(sessions.createSession(), account("ada"));
     assertNull(sessions.findById(oldest.getId()));
-    var listed = holdfast.sessions("logins").list("ada").get(0);
+    var listed = holdfast.sessions("sessions").list("ada").get(0);
     assertEquals(Duration.ofHours(12), Duration.between(listed.startTime(), listed.expireTime()));
-  }
-
-  private HoldfastSessions repository(Holdfast client, String collection) {
-    var properties = new HoldfastProperties.Sessions(true, collection, "", false, List.of());
-    return new HoldfastSessions(
-        new SessionCollections(client, properties),
-        () -> new PresentAuthorities(PresentAuthorities.EVERYBODY),
-        Duration.ofHours(1),
-        getClass().getClassLoader());
   }
 
   private Authentication account(String id) {

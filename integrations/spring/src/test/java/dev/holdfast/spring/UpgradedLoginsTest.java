@@ -14,22 +14,22 @@ import java.time.Instant;
 import java.util.Base64;
 import java.util.List;
 import java.util.UUID;
-import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
-/** A session that {@link HoldfastLogins} of release 0.6.0 has stored. */
+/** The sessions that {@link HoldfastLogins} of earlier releases has stored. */
 class UpgradedLoginsTest extends WithNode {
   private static final String IN = "account ada";
 
   /** Ada is remembered with ROLE_ADMIN, and has a pending login. Both have a stamp of zeros. */
-  private static final Path SAMPLE = Path.of("src/test/resources/remembered-0.6.0.session");
-
-  @Test
-  void itGoesOnAsARememberedLoginWithTodaysRoles() throws Exception {
+  @ParameterizedTest
+  @ValueSource(strings = {"remembered-0.6.0.session", "remembered-0.7.0.session"})
+  void oneGoesOnAsARememberedLoginWithTodaysRoles(String sample) throws Exception {
     try (var issuer = new Issuer();
-        Site site = Site.of(Everything.class, withLogins(issuer.arguments()))) {
+        Site site = Site.of(Everything.class, arguments(issuer.arguments()))) {
       holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
       Site.Device device = site.device();
-      device.cookies.put("SESSION", new HttpCookie("SESSION", storeSample()));
+      device.cookies.put("SESSION", new HttpCookie("SESSION", storeSample(sample)));
       assertEquals(List.of(IN, Site.OUT), List.of(device.who(), device.get("/full")));
       assertEquals("ROLE_USER", device.get("/open/authorities"));
 
@@ -40,12 +40,13 @@ class UpgradedLoginsTest extends WithNode {
   }
 
   /** Returns the value of its cookie. */
-  private String storeSample() throws Exception {
+  private String storeSample(String name) throws Exception {
     String stamp = holdfast.logins().findById("ada").orElseThrow().sessionStamp();
-    String bytes = Files.readString(SAMPLE, ISO_8859_1).replace("0".repeat(32), stamp);
+    Path sample = Path.of("src/test/resources", name);
+    String bytes = Files.readString(sample, ISO_8859_1).replace("0".repeat(32), stamp);
     String id = UUID.randomUUID().toString();
     holdfast
-        .items("logins")
+        .items("sessions")
         .withSessionStamp(stamp)
         .expiringAfter(Duration.ofDays(30))
         .put("ada", SessionKeys.of(id), bytes.getBytes(ISO_8859_1));

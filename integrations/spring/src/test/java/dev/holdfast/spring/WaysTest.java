@@ -15,7 +15,7 @@ class WaysTest extends WithNode {
   @TestFactory
   Stream<DynamicTest> noCellAdmits() throws Exception {
     issuer = new Issuer();
-    site = Site.of(Everything.class, withLogins(issuer.arguments()));
+    site = Site.of(Everything.class, arguments(issuer.arguments()));
     return new Ways(this, site, issuer).all(false);
   }
 

@@ -17,11 +17,11 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.api.io.TempDir;
-import org.springframework.beans.factory.support.DefaultListableBeanFactory;
+import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.security.authentication.ProviderManager;
 import org.springframework.security.authentication.UsernamePasswordAuthenticationToken;
+import org.springframework.security.authentication.password.CompromisedPasswordChecker;
 import org.springframework.security.core.Authentication;
-import org.springframework.security.core.authority.AuthorityUtils;
 import org.springframework.security.crypto.bcrypt.BCryptPasswordEncoder;
 import org.springframework.security.web.context.HttpSessionSecurityContextRepository;
 
@@ -33,10 +33,11 @@ abstract class WithNode {
   /** What Spring Security stores by default. */
   static final String BCRYPT = "{bcrypt}" + new BCryptPasswordEncoder(4).encode(PASSWORD);
 
-  static final String GUESTS = "collection set sessions_guests --owner realm --ttl-max 30d";
-
   static final String CONTEXT = HttpSessionSecurityContextRepository.SPRING_SECURITY_CONTEXT_KEY;
   static final Path PAGE = Path.of("../../docs/spring.md");
+
+  private static final HoldfastProperties DEFAULTS =
+      new Binder().bindOrCreate("holdfast", HoldfastProperties.class);
 
   @TempDir Path directory;
   Holdfast holdfast;
@@ -46,8 +47,9 @@ abstract class WithNode {
   void prepare(Holdfast client, TestNode running) throws Exception {
     holdfast = client;
     node = running;
-    command("collection set sessions --unique-keys true");
-    command(GUESTS);
+    for (String line : Processes.block(PAGE, "sh", "collection set").split("\n")) {
+      command(line.replace("holdfast ", ""));
+    }
     person("ada", BCRYPT);
   }
 
@@ -73,16 +75,6 @@ abstract class WithNode {
     return all;
   }
 
-  /** As {@link #arguments}, with the collections of the page under the name {@code logins}. */
-  List<String> withLogins(List<String> more) throws Exception {
-    for (String line : Processes.block(PAGE, "sh", "collection set").split("\n")) {
-      command(line.replace("holdfast collection set sessions", "collection set logins"));
-    }
-    List<String> all = arguments(more);
-    all.add("--holdfast.session.collection=logins");
-    return all;
-  }
-
   String realm() {
     return holdfast.realmName().replace("realms/", "");
   }
@@ -99,15 +91,25 @@ abstract class WithNode {
   }
 
   Authentication logIn(String id, String password) {
-    return new ProviderManager(
-            provider(account -> AuthorityUtils.createAuthorityList("ROLE_USER"), Duration.ZERO))
+    return new ProviderManager(provider(PresentAuthorities.EVERYBODY, Duration.ZERO))
         .authenticate(request(id, password));
   }
 
-  AccountsProvider provider(AccountAuthorities authorities, Duration failureTime) {
-    var settings = new HoldfastProperties.Security(true, failureTime);
-    var none = new OwnChecks(new DefaultListableBeanFactory());
-    return new AccountsProvider(new PasswordLogins(holdfast, authorities, settings), none);
+  PasswordProvider provider(
+      AccountAuthorities authorities, Duration failureTime, CompromisedPasswordChecker... leaks) {
+    var checks = new LoginChecks(holdfast, failureTime, List.of(leaks));
+    return new PasswordProvider(
+        new Admissions(holdfast, DEFAULTS, checks, new PresentAuthorities(authorities), List.of()),
+        false);
+  }
+
+  /** The repository of an application whose sessions have a timeout of an hour. */
+  HoldfastSessions repository(Holdfast client) {
+    return new HoldfastSessions(
+        new SessionCollections(client, DEFAULTS.session()),
+        () -> new PresentAuthorities(PresentAuthorities.EVERYBODY),
+        Duration.ofHours(1),
+        getClass().getClassLoader());
   }
 
   static Authentication request(String id, String password) {
