@@ -64,7 +64,7 @@ pub(crate) fn run(args: &[String]) -> Result<(), Failure> {
 pub(crate) fn build_for_costs() -> Command {
     let build = "build --profile costs --package holdfast-cli --package holdfast-costs";
     let mut cargo = workspace::cargo();
-    // The variable `CI` overrides the profile, and the stored counts are from an incremental build.
+    // The environment overrides the profile, and the stored counts are from an incremental build.
     cargo.args(build.split(' ')).env("CARGO_INCREMENTAL", "1");
     cargo
 }

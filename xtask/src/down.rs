@@ -13,6 +13,10 @@ pub(crate) fn command() -> Command {
 }
 
 pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
+    stop(given.get_flag("wipe"))
+}
+
+pub(crate) fn stop(wipe: bool) -> Result<(), Failure> {
     let stopped = local::cluster()?.stop(&|| false)?;
     for node in stopped.killed {
         println!("Node {node} did not stop in time, so it was killed.");
@@ -22,7 +26,7 @@ pub(crate) fn run(given: &ArgMatches) -> Result<(), Failure> {
         1 => println!("Stopped 1 node."),
         count => println!("Stopped {count} nodes."),
     }
-    if given.get_flag("wipe") {
+    if wipe {
         let home = local::home();
         if home.exists() {
             fs::remove_dir_all(&home).map_err(|why| format!("cannot remove {}: {why}", home.display()))?;

@@ -45,6 +45,9 @@ pub(crate) fn cargo() -> Command {
             command.env_remove(&name);
         }
     }
+    // With this variable, cargo does not compile incrementally, and so builds all our crates again
+    // after `cargo xtask up`.
+    command.env_remove("CI");
     if !crate::rocksdb::is_named_by_user() {
         command.env_remove("ROCKSDB_LIB_DIR");
     }

@@ -140,7 +140,7 @@ pub(super) fn take(runner: &mut Runner) -> Result<(), Stop> {
 
 /// Stops the local cluster, and deletes its data and the files that the tutorial creates.
 fn clean_up() {
-    let _ = crate::down::run(&["--wipe".to_owned()]);
+    let _ = crate::down::stop(true);
     for file in [
         "accounts.jsonl",
         "rejected.jsonl",
@@ -232,7 +232,7 @@ mod tests {
                 .split(|c: char| !c.is_alphanumeric())
                 .next()
                 .unwrap_or_default();
-            let is_listed = crate::USAGE.contains(&format!("\n  {name} "));
+            let is_listed = crate::command_line().find_subcommand(name).is_some();
             assert!(is_listed || name == "help", "cargo xtask {name}");
         }
     }
