@@ -5,13 +5,13 @@ use std::fs;
 use crate::{Failure, workspace};
 
 const SOURCES: [&str; 3] = [
-    "crates/node/config/src/lib.rs",
-    "crates/node/config/src/tls.rs",
+    "crates/node/base/src/config/mod.rs",
+    "crates/node/base/src/config/tls.rs",
     "crates/keys/src/root/source.rs",
 ];
 
 const HEAD: &str = "\
-<!-- Made by `cargo xtask pages` from the comments of crates/node/config and crates/keys/src/root/source.rs. -->
+<!-- Made by `cargo xtask pages` from the comments of crates/node/base/src/config and crates/keys/src/root/source.rs. -->
 # Configuration
 
 `holdfast serve --config FILE` reads a TOML file. It needs only `node.id` and `[cluster]`; everything else has a default. An environment

@@ -27,7 +27,7 @@ const STAGES: &[(&str, &[&str])] = &[
             "axum",
             "rustls",
             "holdfast_rpc",
-            "holdfast_node_transport",
+            "holdfast_node_base::transport",
         ],
     ),
     ("handlers", &["holdfast_node"]),
@@ -38,7 +38,7 @@ const STAGES: &[(&str, &[&str])] = &[
         &["holdfast_storage::schema", "holdfast_consensus::apply::hot_rows"],
     ),
     ("sealing", &["holdfast_keys"]),
-    ("sequencer", &["holdfast_node_write"]),
+    ("sequencer", &["holdfast_node_shard::write"]),
     ("read barrier", &["holdfast_consensus::reads"]),
     ("Raft", &["openraft", "holdfast_consensus"]),
     ("apply", &["holdfast_machine", "holdfast_consensus::apply"]),
@@ -192,7 +192,7 @@ mod tests {
 tokio-rt-worker
 \t    55d0c0a1 sdallocx
 \t    55d0c0b2 core::ptr::drop_in_place<holdfast_accounts::Draft<holdfast_storage::schema::RowView>>
-\t    55d0c0c3 holdfast_node_write::evaluator::Evaluator::run
+\t    55d0c0c3 holdfast_node_shard::write::evaluator::Evaluator::run
 
 read 12
 \tffffffff81000010 copy_user_generic
@@ -200,7 +200,7 @@ read 12
 \t    55d0c0d4 rocksdb::PosixRandomAccessFile::Read
 
 read 3
-\t    55d0c0e5 holdfast_node_write::sequencer::run
+\t    55d0c0e5 holdfast_node_shard::write::sequencer::run
 \t    55d0c0f6 tokio::runtime::task::raw::poll
 
 read 3

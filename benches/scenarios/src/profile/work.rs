@@ -12,12 +12,12 @@ const KINDS: &[(&str, &[&str])] = &[
         "holdfast_consensus::log", "holdfast_consensus::network", "holdfast_storage_rocksdb::write",
     ]),
     ("expiry and other bulk work", &["holdfast-bulk", "holdfast-low", "holdfast_node_duties", "expire_session"]),
-    ("sequencer", &["holdfast_node_write::sequencer"]),
+    ("sequencer", &["holdfast_node_shard::write::sequencer"]),
     ("logins", &["GetLoginRecord", "CompleteLogin", "login_rows", "record_login"]),
     ("session checks", &["LookupItem", "look_up_item", "lookup_cache"]),
     ("gets", &["GetAccount"]),
     ("slides and other writes", &[
-        "SlideSession", "holdfast_node_write", "holdfast_node_calls::mutations", "holdfast_accounts::evaluate",
+        "SlideSession", "holdfast_node_shard::write", "holdfast_node_calls::mutations", "holdfast_accounts::evaluate",
     ]),
     // Their stacks do not show for which request they read.
     ("reader threads", &["holdfast_storage_rocksdb::blocking::run_read_jobs"]),

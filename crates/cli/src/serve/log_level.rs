@@ -176,16 +176,22 @@ mod tests {
         for (setting, expected) in [
             ("info", [false, false, false]),
             ("info,holdfast_node=debug", [true, true, true]),
-            ("info,holdfast_node_write", [true, false, false]),
-            ("info,holdfast_node_write::sequencer=debug", [true, false, false]),
+            ("info,holdfast_node_shard::write", [true, false, false]),
+            (
+                "info,holdfast_node_shard::write::sequencer=debug",
+                [true, false, false],
+            ),
             ("info,holdfast_node::start=debug", [false, false, true]),
-            ("holdfast_node=debug,holdfast_node_write=off", [false, true, true]),
+            (
+                "holdfast_node=debug,holdfast_node_shard::write=off",
+                [false, true, true],
+            ),
             ("info,holdfast_node_duties=debug", [false, true, false]),
         ] {
             let subscriber = tracing_subscriber::fmt().with_env_filter(build_filter(setting).unwrap());
             let shown = tracing::subscriber::with_default(subscriber.finish(), || {
                 [
-                    tracing::event_enabled!(target: "holdfast_node_write::sequencer", tracing::Level::DEBUG),
+                    tracing::event_enabled!(target: "holdfast_node_shard::write::sequencer", tracing::Level::DEBUG),
                     tracing::event_enabled!(target: "holdfast_node_duties", tracing::Level::DEBUG),
                     tracing::event_enabled!(target: "holdfast_node::start", tracing::Level::DEBUG),
                 ]

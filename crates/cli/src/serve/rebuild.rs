@@ -3,7 +3,7 @@
 //! The node may have lost votes and log entries that it acknowledged, so it must not rejoin under
 //! its old ID. It moves its data aside, and restarts empty under an ID that no node has had. The
 //! leader then makes it a voter in place of its old ID (`rebuilding` in the crate
-//! `holdfast-node-members`). Its configuration keeps the original ID.
+//! `holdfast-node-calls`). Its configuration keeps the original ID.
 //!
 //! A node that finds damage while it runs stops, and is rebuilt at its next start. If the data is
 //! damaged again before an operator has deleted the first damaged copy, the disk or the memory is

@@ -16,9 +16,9 @@
 
 use std::sync::Arc;
 
+use crate::config::LimitsSection;
 use holdfast_api::methods::{self, Method};
 use holdfast_markers::reached;
-use holdfast_node_config::LimitsSection;
 use holdfast_wire::status::Reason;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit, TryAcquireError};
 

@@ -10,8 +10,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::config::DiskSection;
 use holdfast_markers::reached;
-use holdfast_node_config::DiskSection;
 use holdfast_storage::engine::Usage;
 
 use crate::metric_definitions::DISK_NEARLY_FULL;

@@ -4,13 +4,14 @@
 //! `admission` limits how many calls run at once. `disk` and `clock` guard against a full disk and
 //! a wrong clock. `lifecycle` has the phase of the node, and `alarms` the conditions that need an
 //! operator. `budget` throttles background work in favour of requests. `host` has the cores and
-//! threads.
+//! threads. `config` has the settings, and `transport` the sockets, TLS and HTTP.
 #![forbid(unsafe_code)]
 
 pub mod admission;
 pub mod alarms;
 pub mod budget;
 pub mod clock;
+pub mod config;
 pub mod deadline;
 pub mod disk;
 pub mod failure;
@@ -22,3 +23,4 @@ pub mod spans;
 pub mod stages;
 pub mod steady_time;
 pub mod trace;
+pub mod transport;

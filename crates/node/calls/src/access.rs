@@ -26,9 +26,9 @@ use holdfast_api::methods::{self, Callers};
 use holdfast_markers::planted;
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::failure::Failure;
+use holdfast_node_base::transport::{self, ClientIdentity};
 use holdfast_node_shard::rules::require;
 use holdfast_node_shard::{Shard, purged, reads, realms, rules};
-use holdfast_node_transport::{self as transport, ClientIdentity};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 use tonic::metadata::MetadataMap;
@@ -43,7 +43,7 @@ const REFUSAL_RECHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const STREAM_AUTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Refuses a caller whose certificate or token is no longer valid.
-pub fn check_caller_certificate_and_token(shard: &Shard, call: &Call) -> Result<(), Failure> {
+pub(crate) fn check_caller_certificate_and_token(shard: &Shard, call: &Call) -> Result<(), Failure> {
     certificate::check(shard, call)?;
     token::check(shard, call)
 }
@@ -113,7 +113,7 @@ pub async fn admit(shard: &Shard, callers: Callers, call: &Call) -> Result<(), F
 
 /// Like [`admit`], for a stream that names its realm in a later message. The caller must be
 /// authorized again when that message arrives.
-pub async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
+pub(crate) async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) -> Result<(), Failure> {
     let refusal = match admit(shard, callers, call).await {
         Err(refusal) if refusal.reason() == Reason::RoleMissing => refusal,
         other => return other,
@@ -130,7 +130,7 @@ pub async fn admit_in_any_realm(shard: &Shard, callers: Callers, call: &Call) ->
 
 /// Runs the work of a stream, and ends it when its caller loses the role for this method, its
 /// certificate or token expires, or its realm is deleted.
-pub async fn run_while_authorized(
+pub(crate) async fn run_while_authorized(
     shard: &Shard,
     callers: Callers,
     call: &Call,
@@ -156,7 +156,7 @@ pub async fn run_while_authorized(
 }
 
 /// Runs the future `work` of a streaming call, and ends it when the periodic check `allowed` fails.
-pub async fn run_while_check_passes(
+pub(crate) async fn run_while_check_passes(
     allowed: impl Fn() -> Result<(), Failure>,
     work: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {

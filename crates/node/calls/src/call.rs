@@ -7,8 +7,8 @@ use std::time::Duration;
 use holdfast_api::methods::Method;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::trace::TraceContext;
+use holdfast_node_base::transport::{self, ClientIdentity, PeerCertificate, Token};
 use holdfast_node_shard::node::Node;
-use holdfast_node_transport::{self as transport, ClientIdentity, PeerCertificate, Token};
 use holdfast_types::{
     ANONYMOUS, Actor, Caller, FieldViolation, RealmId, UNVERIFIED_CALLER_PREFIX, is_reserved_name,
 };

@@ -40,15 +40,15 @@ pub trait TypeErasedRequest: Send {
 }
 
 /// A request, and its response once there is one.
-pub struct RequestAndResponse<'m, M: Forwardable> {
+pub(crate) struct RequestAndResponse<'m, M: Forwardable> {
     pub(crate) request: &'m M,
     /// The response. `None` until the request has succeeded.
-    pub response: Option<M::Response>,
+    pub(crate) response: Option<M::Response>,
 }
 
 impl<'m, M: Forwardable> RequestAndResponse<'m, M> {
     /// Wraps a request that has no response yet.
-    pub fn of(request: &'m M) -> Self {
+    pub(crate) fn of(request: &'m M) -> Self {
         RequestAndResponse {
             request,
             response: None,

@@ -6,6 +6,8 @@
 //! can be forwarded. `telemetry` observes each call, for metrics, traces, the recent `load` and the
 //! log of `slow_requests`. `rate_limits` limits the request rate of realms and callers. `writers`
 //! counts the writes of each caller.
+//!
+//! `members` and `streams` build on all that: the cluster's membership, and the streaming calls.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -14,19 +16,21 @@ pub mod call;
 mod cluster_id;
 pub mod forwardable;
 mod load;
+pub mod members;
 pub mod mutations;
 pub(crate) mod rate_limits;
 pub mod router;
 mod slow_requests;
+pub mod streams;
 pub mod telemetry;
 mod writers;
 
 use std::sync::Arc;
 
+use holdfast_node_base::transport::SpanExporter;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
-use holdfast_node_transport::SpanExporter;
-use holdfast_node_write::Writer;
+use holdfast_node_shard::write::Writer;
 
 use self::audit::Audit;
 use self::cluster_id::OwnClusterId;

@@ -74,14 +74,26 @@ fn final_failure(last: Failure, unknown: bool) -> Failure {
 
 /// The properties of a mutation type that the router needs.
 #[derive(Clone, Copy)]
-struct MutationProperties {
+pub struct MutationProperties {
     callers: Callers,
     is_idempotent: bool,
     continues: bool,
 }
 
+impl MutationProperties {
+    /// The properties of the requests of type `M`.
+    pub fn of<Layer, M: ExecuteOnLeader<Layer>>() -> Self {
+        MutationProperties {
+            callers: M::CALLERS,
+            is_idempotent: M::IDEMPOTENT,
+            continues: M::RESUMES_ON_NEXT_LEADER,
+        }
+    }
+}
+
 /// A type-erased mutation.
-trait TypeErasedMutation: Send {
+pub trait TypeErasedMutation: Send {
+    /// The request, for forwarding it.
     fn exchange(&mut self) -> &mut dyn TypeErasedRequest;
     /// Executes the mutation on this node, and stores the response.
     fn run<'a>(
@@ -119,11 +131,7 @@ pub async fn route<Layer, M: ExecuteOnLeader<Layer>>(
     call: &Call,
     permit: Option<Arc<Permit>>,
 ) -> Result<M::Response, Failure> {
-    let rules = MutationProperties {
-        callers: M::CALLERS,
-        is_idempotent: M::IDEMPOTENT,
-        continues: M::RESUMES_ON_NEXT_LEADER,
-    };
+    let rules = MutationProperties::of::<Layer, M>();
     let mut typed = TypedMutation(RequestAndResponse::of(message), PhantomData);
     run_with_retries(calls, &mut typed, rules, call, permit).await?;
     Ok(typed
@@ -132,8 +140,9 @@ pub async fn route<Layer, M: ExecuteOnLeader<Layer>>(
         .expect("a mutation succeeds only with a response"))
 }
 
-/// Retries until an attempt succeeds, or another attempt would be unsafe or too late.
-async fn run_with_retries(
+/// Like [`route`], for a mutation of any type. Retries until an attempt succeeds, or another attempt
+/// would be unsafe or too late.
+pub async fn run_with_retries(
     calls: &Calls,
     mutation: &mut dyn TypeErasedMutation,
     rules: MutationProperties,

@@ -25,14 +25,14 @@ use std::time::Duration;
 
 use holdfast_backup::{BackupError, Key, LogFile, Place, Workers};
 use holdfast_node_base::budget::Priority;
+use holdfast_node_base::config::{BackupSection, Config};
 use holdfast_node_base::metric_definitions::{
     BACKUP_INTERVAL_SECONDS, BACKUP_RUNNING_SECONDS, LOG_ARCHIVE_AGE_SECONDS,
 };
 use holdfast_node_calls::Calls;
-use holdfast_node_config::{BackupSection, Config};
+use holdfast_node_calls::streams::Streams;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::node::Node;
-use holdfast_node_streams::Streams;
 use holdfast_storage::engine::EngineError;
 use holdfast_types::Millis;
 use parking_lot::{Mutex, MutexGuard};
@@ -40,9 +40,9 @@ use tokio::time::Instant;
 
 pub use self::alarm::alarm_condition;
 pub(crate) use self::archiver::archive_final_log;
-pub use self::archiver::archive_log;
-pub use self::full::make_full_backups;
-pub use self::record::backup_message;
+pub(crate) use self::archiver::archive_log;
+pub(crate) use self::full::make_full_backups;
+pub(crate) use self::record::backup_message;
 
 /// The most state digests (hashes of the replica's state) that are kept until their log entries are
 /// archived. One is recorded per second.
@@ -73,7 +73,7 @@ impl Backups {
     }
 
     /// The time of the newest archived log entry, as far as this node knows.
-    pub fn archived_until(&self) -> Option<Millis> {
+    pub(crate) fn archived_until(&self) -> Option<Millis> {
         self.archive.lock().end.as_ref().map(|end| end.time)
     }
 
@@ -288,7 +288,7 @@ impl ArchiveStatus {
 }
 
 /// Remembers the current state digest, and updates the backup gauges. Called every second.
-pub fn update_digest_and_gauges(backups: &Backups) {
+pub(crate) fn update_digest_and_gauges(backups: &Backups) {
     let running = backups
         .streams
         .running_backups

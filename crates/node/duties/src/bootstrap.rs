@@ -5,16 +5,16 @@ use holdfast_machine::{Body, FEATURE_LEVEL};
 use holdfast_markers::unlucky;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::{Writer, feature_level, proposal};
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
-use holdfast_node_write::{Writer, feature_level, proposal};
 use holdfast_storage::schema;
 use holdfast_types::LEVEL_MIN;
 
 use super::{PROPOSAL_TIMEOUT, privacy};
 
 /// Creates the default realm if it does not exist. The leader calls this periodically.
-pub async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
+pub(crate) async fn create_default_realm(writer: &Writer) -> Result<(), Failure> {
     if realms::is_bootstrapped(&writer.shard, &*writer.shard.group.view())? {
         return Ok(());
     }

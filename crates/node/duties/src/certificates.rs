@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_base::clock::SystemClock;
+use holdfast_node_base::config::Config;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::metric_definitions::{
     CERTIFICATE_EXPIRY_SECONDS, CERTIFICATE_FILES_REFUSED, CERTIFICATE_WARNING_SECONDS,
 };
-use holdfast_node_config::Config;
+use holdfast_node_base::transport::start_error::StartError;
+use holdfast_node_base::transport::{CertificateReload, SpanExporter, Tls, TransportError};
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_transport::start_error::StartError;
-use holdfast_node_transport::{CertificateReload, SpanExporter, Tls, TransportError};
 use holdfast_types::{Clock, Millis};
 use holdfast_wire::v1;
 
@@ -83,7 +83,7 @@ fn log_certificate_errors(tls: &Tls) {
 }
 
 /// Applies changes of certificate files, revocations and token issuers, until the node stops.
-pub async fn reload_periodically(shard: Arc<Shard>) {
+pub(crate) async fn reload_periodically(shard: Arc<Shard>) {
     let Some(tls) = &shard.node.tls else { return };
     tokio::select! {
         biased;
@@ -187,7 +187,7 @@ pub fn alarm_conditions(node: &Node) -> Vec<Condition> {
 }
 
 /// Updates the gauges about certificate expiry and reloads.
-pub fn update_gauges(node: &Node) {
+pub(crate) fn update_gauges(node: &Node) {
     let Some(tls) = &node.tls else { return };
     let now = node.clock.now();
     for expiry in tls.expiries() {

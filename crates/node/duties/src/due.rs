@@ -19,8 +19,8 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::{PURGED_ACCOUNTS_TOTAL, PURGES_FAILED_TOTAL};
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, audit};
+use holdfast_node_shard::write::{self, Answer, proposal};
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::{self as write, Answer, proposal};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::due::{DueRow, scheduled_actions_due_at};
@@ -29,7 +29,7 @@ use holdfast_wire::status::Reason;
 use tokio::time::Instant;
 
 use self::pace::CleanupPacer;
-pub use self::sessions::expire_sessions;
+pub(crate) use self::sessions::expire_sessions;
 use super::runner::{Task, is_temporary};
 use super::{PROPOSAL_TIMEOUT, item_cleanup};
 
@@ -49,7 +49,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Executes all due changes. Each round covers all buckets, so new deadlines in the first buckets
 /// do not starve the last ones. A cleanup of many items alternates with the other changes.
-pub async fn execute_all_due_changes(calls: &Calls, task: &Task) -> Result<(), Failure> {
+pub(crate) async fn execute_all_due_changes(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     while run_due_round(calls, task, &mut pace).await? {}
     Ok(())

@@ -14,13 +14,13 @@ use super::{all_realms, propose};
 
 /// The pause between two steps that delete expired request records. All buckets are visited once in
 /// `EXPIRE_INTERVAL * STEPS_PER_EXPIRY_SCAN`.
-pub const EXPIRE_INTERVAL: Duration = Duration::from_secs(4);
+pub(crate) const EXPIRE_INTERVAL: Duration = Duration::from_secs(4);
 
 /// A scan for expired request records covers all buckets in this many steps.
 const STEPS_PER_EXPIRY_SCAN: u16 = 16;
 
 /// Deletes the expired records that deduplicate retried requests, a range of buckets at a time.
-pub async fn delete_expired_records(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn delete_expired_records(task: &Task) -> Result<(), Failure> {
     let width = Bucket::COUNT / STEPS_PER_EXPIRY_SCAN;
     let step = (task.rounds() % u64::from(STEPS_PER_EXPIRY_SCAN)) as u16;
     let (first, last) = (Bucket(step * width), Bucket(step * width + width - 1));

@@ -11,7 +11,7 @@ use std::time::Duration;
 use holdfast_backup::{BackupError, Keys, Place};
 use holdfast_node_base::alarms::Condition;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::{Writer, proposal};
+use holdfast_node_shard::write::{Writer, proposal};
 use holdfast_storage::schema::ledger;
 use holdfast_wire::v1;
 use tokio::time::Instant;
@@ -43,7 +43,7 @@ pub async fn check_at_start(shard: &Shard) {
 
 /// Polls the backup location for a restore's fence as long as the node runs. The leader stores any
 /// change in the replicated state.
-pub async fn poll_for_fence(writer: Arc<Writer>) {
+pub(crate) async fn poll_for_fence(writer: Arc<Writer>) {
     let shard = &writer.shard;
     let pause = POLL_PAUSE_MAX.min(shard.node.config.ledger_interval());
     let (mut place, mut polled, mut has_failed) = (None, None::<Instant>, false);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_accounts::Versioned;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_write::proposal;
+use holdfast_node_shard::write::proposal;
 use holdfast_storage::schema::sweep;
 use holdfast_types::{AccountId, Realm, RealmNumber};
 
@@ -21,7 +21,7 @@ const CONCURRENT_STEPS: usize = 8;
 const READS_PER_STEP: usize = 4;
 
 /// Builds or drops the indexes of all realms that need it.
-pub async fn build_indexes(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn build_indexes(task: &Task) -> Result<(), Failure> {
     for realm in all_realms(&task.shard)? {
         if realm.value.config.search.sweeping && realm.value.deletion.is_none() {
             task.record_error(sweep_realm(task, realm.value.number).await);

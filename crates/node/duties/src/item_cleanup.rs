@@ -8,7 +8,7 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::CLUSTER_CALLER;
 use holdfast_node_shard::realms;
-use holdfast_node_write::{self as write, Writer};
+use holdfast_node_shard::write::{self, Writer};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema::{self, RowView};
 use holdfast_types::{AccountId, Actor, Caller, RealmNumber};

@@ -1,10 +1,10 @@
 //! The background tasks of a node, called *duties* in metrics and in the status.
-//! `holdfast-node-background` schedules them, and `runner` runs them.
+//! `background` schedules them, `runner` runs them, and `observe` reports on the whole node.
 //!
 //! The leader creates the default realm (`bootstrap`), advances the `log_clock`, executes scheduled
 //! changes (`due`), deletes old records (`expiry`, `retention`), removes and moves items
 //! (`item_cleanup`), builds search indexes (`indexing`), purges `realms`, and migrates old data
-//! (`upgrades`). These tasks change data only through the log, and only in the term in which this
+//! (`migrations`). These tasks change data only through the log, and only in the term in which this
 //! node leads. So a deposed node that still believes that it leads does no harm.
 //!
 //! Every node looks for damaged rows (`scrubbing`), reloads its `certificates`, and takes part in
@@ -12,6 +12,7 @@
 //! encrypted.
 #![forbid(unsafe_code)]
 
+pub mod background;
 pub mod backups;
 pub mod bootstrap;
 pub mod certificates;
@@ -22,6 +23,7 @@ pub mod indexing;
 pub mod item_cleanup;
 pub mod log_clock;
 pub mod migrations;
+pub mod observe;
 pub mod privacy;
 pub mod realms;
 pub mod retention;
@@ -37,14 +39,14 @@ use holdfast_markers::reached;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::proposal;
+use holdfast_node_shard::write::proposal;
 use holdfast_storage::schema;
 use holdfast_types::{AccountId, Realm};
 
 /// The timeout of a background task's proposal.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The log clock advances at least this often.
-pub const LOG_CLOCK_TICK: Duration = Duration::from_secs(1);
+pub(crate) const LOG_CLOCK_TICK: Duration = Duration::from_secs(1);
 
 /// Proposes `body` as a Raft log entry of its own, bypassing the sequencer that batches writes.
 async fn propose(shard: &Shard, body: Body) -> Result<(), Failure> {

@@ -2,14 +2,14 @@
 
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_write::proposal;
+use holdfast_node_shard::write::proposal;
 use holdfast_storage::schema::migrations::{self, usage::UsageCount};
 
 use super::fraction_of_accounts_before;
 use super::runner::{ScanStep, Task};
 
 /// Adds the missing lookup rows for passkeys that earlier releases stored.
-pub async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
     if task.shard.read_applied(migrations::passkeys::is_complete)? {
         return Ok(());
     }
@@ -20,7 +20,7 @@ pub async fn backfill_passkey_lookups(task: &Task) -> Result<(), Failure> {
 }
 
 /// Adds up the storage usage of accounts that were stored before usage was tracked.
-pub async fn backfill_storage_usage(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn backfill_storage_usage(task: &Task) -> Result<(), Failure> {
     let Some(count) = task.read(|input| UsageCount::begin(input.view.clone())).await? else {
         return Ok(());
     };

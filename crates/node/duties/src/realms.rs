@@ -3,7 +3,7 @@
 use holdfast_accounts::Versioned;
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_write::proposal;
+use holdfast_node_shard::write::proposal;
 use holdfast_storage::schema::realm_purge::{self, Progress};
 use holdfast_storage::schema::usage;
 use holdfast_types::{Deletion, Realm};
@@ -13,7 +13,7 @@ use super::all_realms;
 use super::runner::{ScanStep, Task};
 
 /// Purges the realms that are due. One that fails does not block the others.
-pub async fn purge_due_realms(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn purge_due_realms(task: &Task) -> Result<(), Failure> {
     let now = task.shard.safe_time(&*task.shard.group.view())?;
     for realm in all_realms(&task.shard)? {
         if let Some(deletion) = realm.value.deletion.filter(|deletion| deletion.purge_time <= now) {

@@ -24,7 +24,7 @@ const IMPORTS_DELETED_PER_STEP_MAX: usize = 200;
 const AUDIT_ROWS_DELETED_PER_STEP_MAX: usize = 500;
 
 /// Deletes the audit records that are too old, or that exceed the size limit of their kind.
-pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
     for kind in AuditKind::ALL {
         let (days, mib) = task.shard.node.config.audit.limits(kind);
         // Stop after a step that deleted less than the maximum, because a busy audit log always has
@@ -55,7 +55,7 @@ pub async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
 }
 
 /// Deletes changes that are no longer kept, and the progress of imports that have stopped.
-pub async fn trim_changes(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn trim_changes(task: &Task) -> Result<(), Failure> {
     let shard = &task.shard;
     let by_entries = match shard.node.config.history.change_entries {
         0 => 0,

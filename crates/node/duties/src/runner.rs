@@ -21,7 +21,7 @@ use holdfast_node_base::budget::{StepPermit, Throttle};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::{self as write, Writer, proposal};
+use holdfast_node_shard::write::{self, Writer, proposal};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_types::Millis;
 use holdfast_wire::status::{Reason, reason_is_final_for_request_id};

@@ -38,7 +38,7 @@ pub async fn withdraw_stop_record_at_start(shard: &Shard) {
 
 /// Keeps checking that the backup location does not list this running node as stopped, and
 /// withdraws any such record. One check is not enough, because the folder may be mounted late.
-pub async fn withdraw_stop_record_periodically(shard: Arc<Shard>) {
+pub(crate) async fn withdraw_stop_record_periodically(shard: Arc<Shard>) {
     let mut has_failed = false;
     loop {
         sleep(POLL_PAUSE_MAX.min(shard.node.config.ledger_interval())).await;

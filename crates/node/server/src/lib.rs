@@ -11,9 +11,9 @@ mod start;
 
 pub use holdfast_machine::FEATURE_LEVEL;
 pub use holdfast_node_base::clock::SystemClock;
-pub use holdfast_node_config::{self as config, Config, ConfigProblem};
+pub use holdfast_node_base::config::{self, Config, ConfigProblem};
+pub use holdfast_node_base::transport::start_error::StartError;
+pub use holdfast_node_calls::members::rebuilding::DamagedData;
 pub use holdfast_node_duties::backups::backup_warning;
 pub use holdfast_node_duties::certificates::{certificate_warnings, check_certificates};
-pub use holdfast_node_members::rebuilding::DamagedData;
-pub use holdfast_node_transport::start_error::StartError;
 pub use start::{NodeHandle, start};

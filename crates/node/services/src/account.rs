@@ -1,78 +1,59 @@
 //! AccountService.
 
 use holdfast_accounts::{self as accounts, LookupResult};
-use holdfast_api::encoded::account_service_server::AccountService;
-use holdfast_api::encoded::{Encoded, HandlerResponse};
 use holdfast_markers::planted;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
+use holdfast_node_calls::streams::{export, import};
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_streams::{export, import};
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::reads::{Freshness, LOOKUP_VALUE_FIELD};
 use holdfast_wire::convert::search::search_accounts;
 use holdfast_wire::convert::{accounts as messages, batch as batches, mutations, reads};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Streaming};
 
 use super::handlers::handlers;
 use super::{Service, batch, list, search};
+use crate::call_group::CallFuture;
 use crate::leader_reads::Read;
 
 /// Maximum size of a response, so that clients with gRPC's default limit of 4 MiB can receive it.
 pub(super) const RESPONSE_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-#[tonic::async_trait]
-impl AccountService for Service {
-    handlers! {
-        mutate create_account(CreateAccountRequest), mutations::create_account;
-        mutate update_account(UpdateAccountRequest), mutations::update_account;
-        mutate change_identifiers(ChangeIdentifiersRequest), mutations::change_identifiers;
-        mutate delete_account(DeleteAccountRequest), mutations::delete_account;
-        mutate undelete_account(UndeleteAccountRequest), mutations::undelete_account;
-        mutate batch_change_accounts(BatchChangeAccountsRequest), batches::changes;
-        read lookup_account(LookupAccountRequest);
-        read batch_lookup_accounts(BatchLookupAccountsRequest);
-        read list_accounts(ListAccountsRequest);
-        read search_accounts(SearchAccountsRequest);
-    }
+handlers! {
+    mutate CreateAccountRequest, mutations::create_account;
+    mutate UpdateAccountRequest, mutations::update_account;
+    mutate ChangeIdentifiersRequest, mutations::change_identifiers;
+    mutate DeleteAccountRequest, mutations::delete_account;
+    mutate UndeleteAccountRequest, mutations::undelete_account;
+    mutate BatchChangeAccountsRequest, batches::changes;
+    read LookupAccountRequest;
+    read BatchLookupAccountsRequest;
+    read ListAccountsRequest;
+    read SearchAccountsRequest;
+    point_read GetAccountRequest;
+    read BatchGetAccountsRequest;
+    duplex ImportAccountsRequest, import_accounts;
+    stream ExportAccountsRequest, export_accounts;
+}
 
-    async fn get_account(
-        &self,
-        request: Request<v1::GetAccountRequest>,
-    ) -> Result<Response<HandlerResponse<v1::GetAccountResponse>>, Status> {
-        self.point_read_encoded(request, Encoded::served).await
-    }
+fn import_accounts(
+    service: &Service,
+    request: Request<Streaming<v1::ImportAccountsRequest>>,
+) -> CallFuture<'_, import::ImportStream> {
+    Box::pin(import::start(&service.calls, request))
+}
 
-    async fn batch_get_accounts(
-        &self,
-        request: Request<v1::BatchGetAccountsRequest>,
-    ) -> Result<Response<HandlerResponse<v1::BatchGetAccountsResponse>>, Status> {
-        self.read_encoded(request, Encoded::served).await
-    }
-
-    type ImportAccountsStream = import::ImportStream;
-
-    async fn import_accounts(
-        &self,
-        request: Request<Streaming<v1::ImportAccountsRequest>>,
-    ) -> Result<Response<import::ImportStream>, Status> {
-        import::start(&self.calls, request).await
-    }
-
-    type ExportAccountsStream = export::ExportStream;
-
-    async fn export_accounts(
-        &self,
-        request: Request<v1::ExportAccountsRequest>,
-    ) -> Result<Response<export::ExportStream>, Status> {
-        self.call(request, async |message, call, permit| {
-            export::start(&self.streams, reads::export_accounts(message)?, &call, permit).await
-        })
-        .await
-    }
+fn export_accounts(
+    service: &Service,
+    request: Request<v1::ExportAccountsRequest>,
+) -> CallFuture<'_, export::ExportStream> {
+    service.start_stream(request, async |message, call, permit| {
+        export::start(&service.streams, reads::export_accounts(message)?, &call, permit).await
+    })
 }
 
 impl Read for v1::LookupAccountRequest {

@@ -18,52 +18,48 @@ mod outbox;
 use std::future::poll_fn;
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, Shared};
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
-use holdfast_api::methods::{Method, Rpc};
-use holdfast_api::{BATCH_ITEMS_MAX, decode_request};
+use holdfast_api::BATCH_ITEMS_MAX;
+use holdfast_api::methods::{self, Method};
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::admission::WorkKind;
 use holdfast_node_base::deadline::{self, Deadline};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::trace::TraceContext;
+use holdfast_node_base::transport::ResponseBacklog;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::telemetry::CallArrival;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::reads::{self, BarrierResult};
-use holdfast_node_transport::ResponseBacklog;
 use holdfast_types::FieldViolation;
 use holdfast_wire::status::{OutcomeView, Problem};
 use holdfast_wire::v1;
-use holdfast_wire::v1::batch_service_server::BatchService;
-use prost::Message;
 use tokio::time::{Instant, timeout};
 use tonic::{Request, Response, Status};
 
+pub(crate) use self::groups::start_point_read_groups;
 use self::outbox::Outbox;
 use super::Service;
-use crate::call_group::BatchedCallContext;
+use crate::call_group::{CallFuture, Origin};
+use crate::handlers::{DecodeJobFn, Handler, handlers};
 use crate::leader_reads;
 use crate::point_reads::{WAITING_READ_OVERHEAD_BYTES, panic_error};
 
-/// The handler of a method in its service.
-type HandlerFn<M, R> = fn(&Service, Request<M>) -> BoxFuture<'_, Result<Response<R>, Status>>;
 /// The futures of the calls in progress.
 type RunningCalls<'b> = FuturesUnordered<BoxFuture<'b, ()>>;
 
-/// A batchable method, and the function that starts its calls.
-struct BatchHandler {
-    method: &'static Method,
-    begin: for<'b> fn(&'b Batch, Vec<QueuedCall>, &RunningCalls<'b>),
-}
+/// Starts the calls of one method.
+pub(crate) type StartCallsFn = for<'b> fn(&'b Batch, Vec<QueuedCall>, &RunningCalls<'b>);
+type Responses = BoxStream<'static, Result<v1::BatchResponse, Status>>;
 
 /// A call of the batch that has not started yet.
-struct QueuedCall {
+pub(crate) struct QueuedCall {
     /// The call's index in the batch.
     index: usize,
     request: Bytes,
@@ -72,57 +68,19 @@ struct QueuedCall {
     timeout: Duration,
 }
 
-/// The generated server traits that [`Service`] implements.
-mod servers {
-    pub(super) use holdfast_api::encoded::account_service_server;
-    pub(super) use holdfast_wire::v1::*;
+handlers! {
+    stream BatchRequest, batch;
 }
 
-/// The handlers of all batchable methods, sorted by method name.
-static HANDLERS: LazyLock<Vec<BatchHandler>> = LazyLock::new(|| {
-    let mut all = Vec::new();
-    macro_rules! method {
-        ($module:ident::$service:ident::$name:ident(GetAccountRequest)) => {
-            method!(GetAccountRequest)
-        };
-        ($module:ident::$service:ident::$name:ident(GetItemRequest)) => {
-            method!(GetItemRequest)
-        };
-        ($module:ident::$service:ident::$name:ident(LookupItemRequest)) => {
-            method!(LookupItemRequest)
-        };
-        ($point_read:ident) => {
-            all.push(BatchHandler {
-                method: v1::$point_read::METHOD,
-                begin: groups::start_point_read_groups::<v1::$point_read>,
-            });
-        };
-        ($module:ident::$service:ident::$name:ident($request:ident)) => {
-            all.push(BatchHandler {
-                method: v1::$request::METHOD,
-                begin: |batch, calls, running| {
-                    let handle: HandlerFn<v1::$request, _> =
-                        |service, request| servers::$module::$service::$name(service, request);
-                    for call in calls {
-                        running.push(Box::pin(batch.run_call(call, handle)));
-                    }
-                },
-            });
-        };
-    }
-    holdfast_api::for_each_batchable_method!(method);
-    all.sort_by_key(|handler| handler.method.name);
-    all
-});
+fn batch(service: &Service, request: Request<v1::BatchRequest>) -> CallFuture<'_, Responses> {
+    Box::pin(service.start_batch(request))
+}
 
-#[tonic::async_trait]
-impl BatchService for Service {
-    type BatchStream = BoxStream<'static, Result<v1::BatchResponse, Status>>;
-
-    async fn batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Self::BatchStream>, Status> {
+impl Service {
+    async fn start_batch(&self, request: Request<v1::BatchRequest>) -> Result<Response<Responses>, Status> {
         let backlog = ResponseBacklog::of(request.extensions());
-        let admitted = self.call(request, async |message: v1::BatchRequest, call, permit| {
-            let (handlers, calls) = (find_handlers(&message.calls)?, message.calls);
+        let admitted = self.start_stream(request, async |message: v1::BatchRequest, call, permit| {
+            let (methods, calls) = (find_methods(&message.calls)?, message.calls);
             let (outbox, messages) = Outbox::new(self.shard.clone(), backlog.clone(), calls.len());
             let batch = Batch {
                 service: self.clone(),
@@ -138,7 +96,7 @@ impl BatchService for Service {
                 tokio::select! {
                     biased;
                     () = batch.outbox.closed() => {}
-                    () = batch.run_calls(handlers, calls) => {}
+                    () = batch.run_calls(methods, calls) => {}
                 }
                 drop(held);
             };
@@ -163,8 +121,8 @@ impl BatchService for Service {
     }
 }
 
-/// The index of each call's handler. Refuses the batch if a call has none.
-fn find_handlers(calls: &[v1::BatchedCall]) -> Result<Vec<usize>, Problem> {
+/// The method of each call. Refuses the batch if one is not batchable.
+fn find_methods(calls: &[v1::BatchedCall]) -> Result<Vec<&'static Method>, Problem> {
     let invalid = |field: &str, why: &str| Problem::invalid(vec![FieldViolation::new(field, why)]);
     if !(1..=BATCH_ITEMS_MAX).contains(&calls.len()) {
         return Err(invalid(
@@ -172,19 +130,17 @@ fn find_handlers(calls: &[v1::BatchedCall]) -> Result<Vec<usize>, Problem> {
             &format!("must be 1 to {BATCH_ITEMS_MAX}, are {}", calls.len()),
         ));
     }
-    let (mut handlers, mut handler) = (Vec::with_capacity(calls.len()), 0);
+    let mut all: Vec<&'static Method> = Vec::with_capacity(calls.len());
     for (at, call) in calls.iter().enumerate() {
         // Most calls have the method of the call before them.
-        if HANDLERS[handler].method.name != call.method {
-            let found = HANDLERS.binary_search_by(|handler| handler.method.name.cmp(&call.method));
-            handler = found.map_err(|_| {
-                let why = "must be a batchable method, such as holdfast.v1.AccountService/GetAccount";
-                invalid(&format!("calls[{at}].method"), why)
-            })?;
-        }
-        handlers.push(handler);
+        let same = all.last().copied().filter(|last| last.name == call.method);
+        let found = same.or_else(|| methods::named(&call.method));
+        all.push(found.filter(|method| method.is_batchable).ok_or_else(|| {
+            let why = "must be a batchable method, such as holdfast.v1.AccountService/GetAccount";
+            invalid(&format!("calls[{at}].method"), why)
+        })?);
     }
-    Ok(handlers)
+    Ok(all)
 }
 
 /// The read barrier that the `calls` calls of a batch share. Yields `None` if this node is
@@ -208,7 +164,7 @@ fn shared_read_barrier(
 }
 
 /// What the calls of a batch share.
-struct Batch {
+pub(crate) struct Batch {
     service: Service,
     /// The context of the enclosing Batch call.
     call: Call,
@@ -219,11 +175,19 @@ struct Batch {
 }
 
 impl Batch {
-    async fn run_calls(&self, handlers: Vec<usize>, calls: Vec<v1::BatchedCall>) {
+    async fn run_calls(&self, methods: Vec<&'static Method>, calls: Vec<v1::BatchedCall>) {
         reached!("batch.calls-carried");
         let mut running = RunningCalls::new();
-        for (handler, calls) in self.group_by_handler(handlers, calls) {
-            (HANDLERS[handler].begin)(self, calls, &running);
+        for (method, calls) in self.group_by_method(methods, calls) {
+            match Handler::of(method) {
+                Handler::Job(decode) => {
+                    for call in calls {
+                        running.push(Box::pin(self.run_call(call, decode)));
+                    }
+                }
+                Handler::PointRead { batched, .. } => batched(self, calls, &running),
+                Handler::Stream(_) => unreachable!("the build refuses a batchable stream"),
+            }
         }
         let mut all = pin!(async {
             while running.next().await.is_some() {
@@ -243,47 +207,47 @@ impl Batch {
     }
 
     /// The calls of each method, in the order of the batch.
-    fn group_by_handler(
+    fn group_by_method(
         &self,
-        handlers: Vec<usize>,
+        methods: Vec<&'static Method>,
         calls: Vec<v1::BatchedCall>,
-    ) -> Vec<(usize, Vec<QueuedCall>)> {
+    ) -> Vec<(&'static Method, Vec<QueuedCall>)> {
         let timeout_max = self.call.deadline.at().saturating_duration_since(self.arrived);
         let sampling_ratio = self.service.calls.sampling_ratio();
-        let (count, mut methods) = (calls.len(), Vec::<(usize, Vec<QueuedCall>)>::new());
-        for (index, (handler, call)) in handlers.into_iter().zip(calls).enumerate() {
+        let (count, mut groups) = (calls.len(), Vec::<(&'static Method, Vec<QueuedCall>)>::new());
+        for (index, (method, call)) in methods.into_iter().zip(calls).enumerate() {
             let timeout = match call.timeout_ms {
-                0 => HANDLERS[handler].method.deadline,
+                0 => method.deadline,
                 given => Duration::from_millis(given.into()),
             };
             let trace = TraceContext::of(Some(&call.traceparent), Some(&call.tracestate), sampling_ratio);
             if let Some(traceparent) = trace.traceparent_for_caller() {
                 self.outbox.set_traceparent(index, traceparent);
             }
-            let at = methods
+            let at = groups
                 .iter()
-                .position(|(other, _)| *other == handler)
+                .position(|(other, _)| other.number == method.number)
                 .unwrap_or_else(|| {
-                    methods.push((handler, Vec::with_capacity(count - index)));
-                    methods.len() - 1
+                    groups.push((method, Vec::with_capacity(count - index)));
+                    groups.len() - 1
                 });
-            methods[at].1.push(QueuedCall {
+            groups[at].1.push(QueuedCall {
                 index,
                 request: call.request,
                 trace,
                 timeout: timeout.min(timeout_max),
             });
         }
-        methods
+        groups
     }
 
-    /// Decodes the request of a call. If that fails, the call is answered with the error.
-    fn decode<M: prost::Name + Default>(&self, index: usize, request: Bytes) -> Option<M> {
+    /// The decoded request of a call. If decoding has failed, the call is answered with the error.
+    fn unless_undecodable<M>(&self, index: usize, decoded: Result<M, Status>) -> Option<M> {
         let refuse = |status| {
             self.outbox
                 .fail(index, &Problem::from_transport(&status).to_status())
         };
-        decode_request(request).map_err(refuse).ok()
+        decoded.map_err(refuse).ok()
     }
 
     /// Builds the context of one call in the batch, with this timeout.
@@ -300,27 +264,19 @@ impl Batch {
     }
 
     /// Runs one call through the handler of its method.
-    async fn run_call<M: Rpc + prost::Name + Default, R: Message>(
-        &self,
-        queued: QueuedCall,
-        handle: HandlerFn<M, R>,
-    ) {
+    async fn run_call(&self, queued: QueuedCall, decode: DecodeJobFn) {
         let index = queued.index;
-        let Some(mut message) = self.decode::<M>(index, queued.request) else {
+        let Some(job) = self.unless_undecodable(index, decode(queued.request)) else {
             return;
         };
-        let call = self.call_context(M::METHOD, queued.trace, queued.timeout);
+        let call = self.call_context(job.facts.method, queued.trace, queued.timeout);
         let (passed, arrival) = self
-            .wait_for_barrier(needs_barrier(&mut message), call.deadline)
+            .wait_for_barrier(job.facts.needs_barrier, call.deadline)
             .await;
-        let mut request = Request::new(message);
-        request
-            .extensions_mut()
-            .insert(BatchedCallContext { call, arrival });
         let work = async {
-            let answer = reads::with_barrier_result(passed, handle(&self.service, request)).await;
-            let encoded = |response: Response<R>| response.map(|message| message.encode_to_vec().into());
-            self.outbox.put_response(index, answer.map(encoded));
+            let running = self.service.run_job(job, Origin::Batched(call, arrival));
+            let answer = reads::with_barrier_result(passed, running).await;
+            self.outbox.put_response(index, answer);
         };
         self.run_with_timeout(&[index], queued.timeout, pin!(work)).await;
     }
@@ -356,12 +312,4 @@ impl Batch {
         let status = problem.to_status();
         calls.iter().for_each(|index| self.outbox.fail(*index, &status));
     }
-}
-
-/// Whether a request is a linearizable read.
-fn needs_barrier(message: &mut impl Rpc) -> bool {
-    let mode = message
-        .consistency_mut()
-        .map(|given| given.as_ref().and_then(|given| given.mode));
-    !matches!(mode, None | Some(Some(v1::consistency::Mode::Stale(_))))
 }

@@ -1,7 +1,7 @@
 //! The handling that all calls share: authentication, deadline, admission, audit and metrics.
 //!
-//! A [`CallGroup`] does this for one call, or for many point reads of a batch (`point_reads`). Only
-//! [`Service::call`] knows the types of a method. The rest is compiled once for all methods.
+//! A [`CallGroup`] does this for one call, or for many point reads of a batch (`point_reads`). It is
+//! compiled once for all methods, and knows a request only by its [`RequestFacts`].
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -17,64 +17,87 @@ use holdfast_node_calls::telemetry::{self, CallArrival, CallObserver, CallScope}
 use holdfast_node_calls::{Calls, access, audit};
 use holdfast_types::RealmId;
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use holdfast_wire::v1;
 use tonic::{Request, Response, Status};
 
 use super::Service;
 
-/// The context of a call inside a batch, passed as a request extension. It replaces the metadata
-/// and the connection that an unbatched call has.
-#[derive(Clone)]
-pub(super) struct BatchedCallContext {
-    pub(super) call: Call,
-    pub(super) arrival: CallArrival,
+/// Where a call comes from.
+pub(super) enum Origin {
+    /// It has arrived alone, with this metadata and on this connection.
+    Alone(Request<()>),
+    /// It is in a batch, which has built its context.
+    Batched(Call, CallArrival),
 }
 
-/// A type-erased request, and the work that answers it.
-trait TypeErasedJob: Send {
-    fn realm(&self) -> Option<RealmId>;
-    fn weight(&self) -> usize;
-    fn encoded_len(&self) -> usize;
-    fn encoded(&self) -> Vec<u8>;
-    fn begin<'a>(self: Box<Self>, call: Call, permit: Option<Permit>) -> BoxFuture<'a, Result<(), Failure>>
-    where
-        Self: 'a;
+impl Origin {
+    /// Splits a request that has arrived alone into its origin and its message.
+    pub(super) fn of<M>(request: Request<M>) -> (Self, M) {
+        let (metadata, extensions, message) = request.into_parts();
+        (
+            Origin::Alone(Request::from_parts(metadata, extensions, ())),
+            message,
+        )
+    }
 }
 
-/// The [`TypeErasedJob`] of one method. It stores its result in `answer`.
-struct TypedJob<'a, M, F, T, W> {
-    message: M,
-    work: F,
-    answer: &'a mut Option<T>,
+/// What the shared handling must know about a request.
+pub(super) struct RequestFacts {
+    pub(super) method: &'static Method,
+    pub(super) needs_barrier: bool,
+    realm: Option<RealmId>,
+    weight: usize,
+    bytes: usize,
+    /// The encoded request, if audit records show it.
+    audited: Vec<u8>,
+}
+
+impl RequestFacts {
+    pub(super) fn of<M: Rpc>(request: &mut M) -> Self {
+        RequestFacts {
+            method: M::METHOD,
+            needs_barrier: needs_barrier(request),
+            realm: request.realm(),
+            weight: request.weight(),
+            bytes: request.encoded_len(),
+            audited: match M::METHOD.audit {
+                Audit::Refusals => Vec::new(),
+                _ => request.encode_to_vec(),
+            },
+        }
+    }
+}
+
+/// Whether a request is a linearizable read.
+pub(super) fn needs_barrier(request: &mut impl Rpc) -> bool {
+    match request.consistency_mut() {
+        None => false,
+        Some(None) => true,
+        Some(Some(given)) => !matches!(given.mode, Some(v1::consistency::Mode::Stale(_))),
+    }
+}
+
+/// The work that answers an admitted call. It stores its result itself.
+pub(super) trait Work: Send {
+    fn begin(&mut self, call: Call, permit: Option<Permit>) -> BoxFuture<'_, Result<(), Failure>>;
+}
+
+/// The [`Work`] that starts a stream of responses.
+struct StreamStart<M, F, S, W> {
+    start: Option<(M, F)>,
+    stream: Option<S>,
     future: PhantomData<W>,
 }
 
-impl<M: Rpc, F, T: Send, W> TypeErasedJob for TypedJob<'_, M, F, T, W>
+impl<M: Send, F, S: Send, W> Work for StreamStart<M, F, S, W>
 where
     F: FnOnce(M, Call, Option<Permit>) -> W + Send,
-    W: Future<Output = Result<T, Failure>> + Send,
+    W: Future<Output = Result<S, Failure>> + Send,
 {
-    fn realm(&self) -> Option<RealmId> {
-        self.message.realm()
-    }
-
-    fn weight(&self) -> usize {
-        self.message.weight()
-    }
-
-    fn encoded_len(&self) -> usize {
-        self.message.encoded_len()
-    }
-
-    fn encoded(&self) -> Vec<u8> {
-        self.message.encode_to_vec()
-    }
-
-    fn begin<'a>(self: Box<Self>, call: Call, permit: Option<Permit>) -> BoxFuture<'a, Result<(), Failure>>
-    where
-        Self: 'a,
-    {
+    fn begin(&mut self, call: Call, permit: Option<Permit>) -> BoxFuture<'_, Result<(), Failure>> {
         Box::pin(async move {
-            *self.answer = Some((self.work)(self.message, call, permit).await?);
+            let (message, start) = self.start.take().expect("the work of a call begins once");
+            self.stream = Some(start(message, call, permit).await?);
             Ok(())
         })
     }
@@ -84,48 +107,48 @@ where
 pub(super) type CallFuture<'a, T> = BoxFuture<'a, Result<Response<T>, Status>>;
 
 impl Service {
-    /// Runs a call: authenticates and authorizes the caller, sets the deadline, takes a permit if
-    /// the method needs one, and records metrics and audit records.
-    pub(super) fn call<'a, M, T, W>(
+    /// Runs a call whose responses are a stream, until `start` has returned that stream.
+    pub(super) fn start_stream<'a, M, S, W>(
         &'a self,
         request: Request<M>,
-        work: impl FnOnce(M, Call, Option<Permit>) -> W + Send + 'a,
-    ) -> CallFuture<'a, T>
+        start: impl FnOnce(M, Call, Option<Permit>) -> W + Send + 'a,
+    ) -> CallFuture<'a, S>
     where
         M: Rpc + 'a,
-        T: Send + 'a,
-        W: Future<Output = Result<T, Failure>> + Send + 'a,
+        S: Send + 'a,
+        W: Future<Output = Result<S, Failure>> + Send + 'a,
     {
         Box::pin(async move {
-            let mut answer = None;
-            let (metadata, extensions, message) = request.into_parts();
-            let head = Request::from_parts(metadata, extensions, ());
-            let job = Box::new(TypedJob {
-                message,
-                work,
-                answer: &mut answer,
+            let (origin, mut message) = Origin::of(request);
+            let facts = RequestFacts::of(&mut message);
+            let mut work = StreamStart {
+                start: Some((message, start)),
+                stream: None,
                 future: PhantomData,
-            });
-            let head = self.run_job(M::METHOD, head, job).await?;
-            Ok(head.map(|()| answer.expect("a call succeeds only after its work")))
+            };
+            let head = self.run_call(facts, origin, &mut work).await?;
+            Ok(head.map(|()| work.stream.expect("a call succeeds only after its work")))
         })
     }
 
-    /// Runs a type-erased job, and returns the metadata of its response.
-    fn run_job<'a>(
-        &'a self,
-        method: &'static Method,
-        head: Request<()>,
-        job: Box<dyn TypeErasedJob + 'a>,
-    ) -> CallFuture<'a, ()> {
-        Box::pin(async move {
-            let (mut call, arrival) = self.build_call_context(method, head).await?;
-            call.realm = job.realm();
-            let traces = vec![call.trace.clone()];
-            let call_group = CallGroup::begin(&self.calls, method, call, arrival, traces);
-            let ended = call_group.scope().run(call_group.run_audited(job)).await;
-            call_group.end_single_call(ended).await
-        })
+    /// Runs a call: authenticates and authorizes the caller, sets the deadline, takes a permit if
+    /// the method needs one, and records metrics and audit records. Returns the metadata of the
+    /// response.
+    pub(super) async fn run_call(
+        &self,
+        mut facts: RequestFacts,
+        origin: Origin,
+        work: &mut dyn Work,
+    ) -> Result<Response<()>, Status> {
+        let (mut call, arrival) = self.build_call_context(facts.method, origin).await?;
+        call.realm = facts.realm.take();
+        let traces = vec![call.trace.clone()];
+        let call_group = CallGroup::begin(&self.calls, facts.method, call, arrival, traces);
+        let ended = call_group
+            .scope()
+            .run(call_group.run_audited(&mut facts, work))
+            .await;
+        call_group.end_single_call(ended).await
     }
 
     /// Builds the context of a call. Fails if the call is for another cluster, or its caller has no
@@ -133,12 +156,12 @@ impl Service {
     pub(super) async fn build_call_context(
         &self,
         method: &'static Method,
-        head: Request<()>,
+        origin: Origin,
     ) -> Result<(Call, CallArrival), Status> {
-        let (metadata, mut extensions, ()) = head.into_parts();
-        if let Some(BatchedCallContext { call, arrival }) = extensions.remove() {
-            return Ok((call, arrival));
-        }
+        let (metadata, extensions, ()) = match origin {
+            Origin::Alone(head) => head.into_parts(),
+            Origin::Batched(call, arrival) => return Ok((call, arrival)),
+        };
         let trace = TraceContext::of_call(&metadata, self.calls.sampling_ratio());
         let call = Call::of(&self.calls, &metadata, &extensions, method, &trace);
         self.calls.cluster.check(method, &metadata)?;
@@ -227,17 +250,17 @@ impl<'a> CallGroup<'a> {
         access::admit(&self.calls.shard, self.method.callers, &self.call).await
     }
 
-    /// Takes an admission permit, runs the job, and writes an audit record if the method requires
+    /// Takes an admission permit, runs the work, and writes an audit record if the method requires
     /// one.
-    async fn run_audited(&self, job: Box<dyn TypeErasedJob + '_>) -> Result<(), Failure> {
+    async fn run_audited(&self, facts: &mut RequestFacts, work: &mut dyn Work) -> Result<(), Failure> {
         let (calls, method) = (self.calls, self.method);
-        let permit = self.permit(job.encoded_len())?;
+        let permit = self.permit(facts.bytes)?;
         if method.audit == Audit::Refusals {
-            return self.run_authorized(job, permit).await;
+            return self.run_authorized(work, facts.weight, permit).await;
         }
-        let begun = audit::PendingRecord::new(method, &self.call, || job.encoded());
+        let begun = audit::PendingRecord::new(method, &self.call, || std::mem::take(&mut facts.audited));
         let unfinished = audit::CancelledCallAuditGuard::new(calls, &begun);
-        let ended = self.run_authorized(job, permit).await;
+        let ended = self.run_authorized(work, facts.weight, permit).await;
         unfinished.disarm();
         let error = ended.as_ref().err().map(Failure::reason);
         begun.record_outcome(calls, error, self.call.deadline).await;
@@ -251,10 +274,11 @@ impl<'a> CallGroup<'a> {
         ended
     }
 
-    /// Runs a job if its caller has a role for this method, and is within its rate limit.
+    /// Runs the work if the caller has a role for this method, and is within its rate limit.
     async fn run_authorized(
         &self,
-        job: Box<dyn TypeErasedJob + '_>,
+        work: &mut dyn Work,
+        weight: usize,
         permit: Option<Permit>,
     ) -> Result<(), Failure> {
         self.check_roles().await?;
@@ -262,9 +286,9 @@ impl<'a> CallGroup<'a> {
         // realm's limit.
         if self.method.is_on_client_port() {
             let limits = self.calls.rates.limits(&self.calls.shard, &self.call);
-            self.calls.rates.admit(&limits, job.weight())?;
+            self.calls.rates.admit(&limits, weight)?;
         }
-        let ended = job.begin(self.call.clone(), permit).await;
+        let ended = work.begin(self.call.clone(), permit).await;
         if self.method.reads() {
             self.check_roles().await?;
         }

@@ -3,33 +3,28 @@
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_streams::watch;
+use holdfast_node_calls::streams::watch;
 use holdfast_wire::convert::changes;
 use holdfast_wire::v1;
-use holdfast_wire::v1::change_service_server::ChangeService;
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
 use super::handlers::handlers;
 use super::{Service, history};
+use crate::call_group::CallFuture;
 use crate::leader_reads::Read;
 
-#[tonic::async_trait]
-impl ChangeService for Service {
-    handlers! {
-        read list_account_changes(ListAccountChangesRequest);
-    }
+handlers! {
+    read ListAccountChangesRequest;
+    stream WatchAccountsRequest, watch_accounts;
+}
 
-    type WatchAccountsStream = watch::ChangeStream;
-
-    async fn watch_accounts(
-        &self,
-        request: Request<v1::WatchAccountsRequest>,
-    ) -> Result<Response<watch::ChangeStream>, Status> {
-        self.call(request, async |message, call, permit| {
-            watch::start(&self.streams, changes::watch_accounts(message)?, &call, permit).await
-        })
-        .await
-    }
+fn watch_accounts(
+    service: &Service,
+    request: Request<v1::WatchAccountsRequest>,
+) -> CallFuture<'_, watch::ChangeStream> {
+    service.start_stream(request, async |message, call, permit| {
+        watch::start(&service.streams, changes::watch_accounts(message)?, &call, permit).await
+    })
 }
 
 impl Read for v1::ListAccountChangesRequest {

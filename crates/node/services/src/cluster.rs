@@ -4,190 +4,191 @@
 use std::time::Duration;
 
 use holdfast_consensus::FlushError;
+use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_calls::call::Call;
-use holdfast_node_members::bootstrap;
-use holdfast_node_members::leadership::{require_other_serving_voter, step_down};
-use holdfast_node_members::refusals::promotion_error;
-use holdfast_node_members::zones::voters;
-use holdfast_node_observe::overview;
-use holdfast_node_observe::status::{node_status, shard_status};
-use holdfast_node_streams::state_export;
+use holdfast_node_calls::members::bootstrap;
+use holdfast_node_calls::members::leadership::{require_other_serving_voter, step_down};
+use holdfast_node_calls::members::refusals::promotion_error;
+use holdfast_node_calls::members::zones::voters;
+use holdfast_node_calls::streams::state_export;
+use holdfast_node_duties::observe::overview;
+use holdfast_node_duties::observe::status::{node_status, shard_status};
 use holdfast_wire::convert::{members, reads};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
-use holdfast_wire::v1::cluster_service_server::ClusterService;
-use tonic::{Request, Response, Status};
+use tonic::Request;
 
 use super::Service;
 use super::handlers::handlers;
+use crate::call_group::CallFuture;
+use crate::jobs::Local;
 
 /// How long a drain waits for work in progress.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[tonic::async_trait]
-impl ClusterService for Service {
-    handlers! {
-        mutate add_learner(AddLearnerRequest), members::add_learner;
-        mutate promote_member(PromoteMemberRequest), members::promote_member;
-        mutate remove_member(RemoveMemberRequest), members::remove_member;
-        mutate replace_member(ReplaceMemberRequest), members::replace_member;
-        mutate set_member_addresses(SetMemberAddressesRequest), members::set_member_addresses;
-        mutate transfer_leadership(TransferLeadershipRequest), members::transfer_leadership;
-        mutate confirm_time(ConfirmTimeRequest), members::confirm_time;
-        mutate finalize_upgrade(FinalizeUpgradeRequest), members::finalize_upgrade;
-        mutate record_backup(RecordBackupRequest), members::record_backup;
-    }
+handlers! {
+    mutate AddLearnerRequest, members::add_learner;
+    mutate PromoteMemberRequest, members::promote_member;
+    mutate RemoveMemberRequest, members::remove_member;
+    mutate ReplaceMemberRequest, members::replace_member;
+    mutate SetMemberAddressesRequest, members::set_member_addresses;
+    mutate TransferLeadershipRequest, members::transfer_leadership;
+    mutate ConfirmTimeRequest, members::confirm_time;
+    mutate FinalizeUpgradeRequest, members::finalize_upgrade;
+    mutate RecordBackupRequest, members::record_backup;
+    local GetStatusRequest;
+    local InitClusterRequest;
+    local DrainRequest;
+    local TriggerSnapshotRequest;
+    local GetOverviewRequest;
+    local SetLogLevelRequest;
+    stream ExportStateRequest, export_state;
+    local ReleaseStateRequest;
+}
 
-    async fn get_status(
-        &self,
-        request: Request<v1::GetStatusRequest>,
-    ) -> Result<Response<v1::GetStatusResponse>, Status> {
-        self.call(request, async |_message, _call, _permit| {
-            Ok(v1::GetStatusResponse {
-                cluster_id: self.node.cluster_id().to_string(),
-                node: Some(node_status(&self.observer)),
-                shards: vec![shard_status(&self.calls.writer)],
-            })
+impl Local for v1::GetStatusRequest {
+    type Response = v1::GetStatusResponse;
+
+    async fn answer_here(self, service: &Service, _: &Call) -> Result<v1::GetStatusResponse, Failure> {
+        Ok(v1::GetStatusResponse {
+            cluster_id: service.node.cluster_id().to_string(),
+            node: Some(node_status(&service.observer)),
+            shards: vec![shard_status(&service.calls.writer)],
         })
-        .await
     }
+}
 
-    async fn init_cluster(
-        &self,
-        request: Request<v1::InitClusterRequest>,
-    ) -> Result<Response<v1::InitClusterResponse>, Status> {
-        self.call(request, async |message, call: Call, _permit| {
-            let (excused, actor) = members::init_cluster(message)?;
-            tracing::info!(
-                actor = actor.actor,
-                reason = actor.reason,
-                "the bootstrap was requested"
-            );
-            let founded = bootstrap::init_cluster(&self.shard, excused, call.deadline);
-            Ok(v1::InitClusterResponse {
-                created: Box::pin(founded).await?,
-                cluster_id: self.node.cluster_id().to_string(),
-            })
+impl Local for v1::InitClusterRequest {
+    type Response = v1::InitClusterResponse;
+
+    async fn answer_here(self, service: &Service, call: &Call) -> Result<v1::InitClusterResponse, Failure> {
+        let (excused, actor) = members::init_cluster(self)?;
+        tracing::info!(
+            actor = actor.actor,
+            reason = actor.reason,
+            "the bootstrap was requested"
+        );
+        let founded = bootstrap::init_cluster(&service.shard, excused, call.deadline);
+        Ok(v1::InitClusterResponse {
+            created: Box::pin(founded).await?,
+            cluster_id: service.node.cluster_id().to_string(),
         })
-        .await
     }
+}
 
-    async fn drain(&self, request: Request<v1::DrainRequest>) -> Result<Response<v1::DrainResponse>, Status> {
-        self.call(request, async |message, call: Call, _permit| {
-            let (undo, actor) = members::drain(message)?;
-            tracing::info!(
-                undo,
-                actor = actor.actor,
-                reason = actor.reason,
-                "a drain, or its end, was requested"
-            );
-            if undo {
-                self.node.lifecycle.resume();
-            } else {
-                // If no other voter can take over, the drain fails, because clients still need this
-                // node. The only voter of a cluster cannot transfer leadership, so it is drained
-                // anyway.
-                if voters(&self.shard.group.status()).count() > 1 {
-                    require_other_serving_voter(&self.shard, call.deadline.at()).await?;
-                    let stepped_down = step_down(&self.shard, call.deadline.at()).await;
-                    stepped_down.map_err(|error| promotion_error(&self.shard, error, None))?;
-                }
-                self.node.lifecycle.advance(Phase::Draining);
-                // Clients are moving to other nodes. Requests that still arrive are answered.
-                let left = self.node.tasks.idle(call.deadline.at_most(DRAIN_TIMEOUT)).await;
-                tracing::info!(left, "the node is drained");
+impl Local for v1::DrainRequest {
+    type Response = v1::DrainResponse;
+
+    async fn answer_here(self, service: &Service, call: &Call) -> Result<v1::DrainResponse, Failure> {
+        let (undo, actor) = members::drain(self)?;
+        tracing::info!(
+            undo,
+            actor = actor.actor,
+            reason = actor.reason,
+            "a drain, or its end, was requested"
+        );
+        if undo {
+            service.node.lifecycle.resume();
+        } else {
+            // If no other voter can take over, the drain fails, because clients still need this
+            // node. The only voter of a cluster cannot transfer leadership, so it is drained
+            // anyway.
+            if voters(&service.shard.group.status()).count() > 1 {
+                require_other_serving_voter(&service.shard, call.deadline.at()).await?;
+                let stepped_down = step_down(&service.shard, call.deadline.at()).await;
+                stepped_down.map_err(|error| promotion_error(&service.shard, error, None))?;
             }
-            Ok(v1::DrainResponse {
-                node: Some(node_status(&self.observer)),
-            })
+            service.node.lifecycle.advance(Phase::Draining);
+            // Clients are moving to other nodes. Requests that still arrive are answered.
+            let left = service
+                .node
+                .tasks
+                .idle(call.deadline.at_most(DRAIN_TIMEOUT))
+                .await;
+            tracing::info!(left, "the node is drained");
+        }
+        Ok(v1::DrainResponse {
+            node: Some(node_status(&service.observer)),
         })
-        .await
     }
+}
 
-    async fn trigger_snapshot(
-        &self,
-        request: Request<v1::TriggerSnapshotRequest>,
-    ) -> Result<Response<v1::TriggerSnapshotResponse>, Status> {
-        self.call(request, async |message, call: Call, _permit| {
-            let actor = members::trigger_snapshot(message)?;
-            tracing::info!(
-                actor = actor.actor,
-                reason = actor.reason,
-                "a flush was requested"
-            );
-            let flushed = self.shard.group.trigger_snapshot(call.deadline.at()).await;
-            let snapshot_index = flushed.map_err(|error| {
-                let why = error.to_string();
-                match error {
-                    FlushError::Timeout { .. } => {
-                        Problem::new(Reason::DeadlineExceeded, why).outcome(OutcomeView::Unknown)
-                    }
-                    FlushError::Stopped { .. } => Problem::new(Reason::NodeNotServing, why),
+impl Local for v1::TriggerSnapshotRequest {
+    type Response = v1::TriggerSnapshotResponse;
+
+    async fn answer_here(
+        self,
+        service: &Service,
+        call: &Call,
+    ) -> Result<v1::TriggerSnapshotResponse, Failure> {
+        let actor = members::trigger_snapshot(self)?;
+        tracing::info!(
+            actor = actor.actor,
+            reason = actor.reason,
+            "a flush was requested"
+        );
+        let flushed = service.shard.group.trigger_snapshot(call.deadline.at()).await;
+        let snapshot_index = flushed.map_err(|error| {
+            let why = error.to_string();
+            match error {
+                FlushError::Timeout { .. } => {
+                    Problem::new(Reason::DeadlineExceeded, why).outcome(OutcomeView::Unknown)
                 }
-            })?;
-            Ok(v1::TriggerSnapshotResponse {
-                snapshot_index,
-                purged_index: self
-                    .shard
-                    .group
-                    .status()
-                    .purged
-                    .map_or(0, |position| position.index),
-            })
+                FlushError::Stopped { .. } => Problem::new(Reason::NodeNotServing, why),
+            }
+        })?;
+        Ok(v1::TriggerSnapshotResponse {
+            snapshot_index,
+            purged_index: service
+                .shard
+                .group
+                .status()
+                .purged
+                .map_or(0, |position| position.index),
         })
-        .await
     }
+}
 
-    async fn get_overview(
-        &self,
-        request: Request<v1::GetOverviewRequest>,
-    ) -> Result<Response<v1::GetOverviewResponse>, Status> {
-        self.call(request, async |_message, call: Call, _permit| {
-            overview::cluster_overview(&self.observer, call.deadline, false).await
-        })
-        .await
+impl Local for v1::GetOverviewRequest {
+    type Response = v1::GetOverviewResponse;
+
+    async fn answer_here(self, service: &Service, call: &Call) -> Result<v1::GetOverviewResponse, Failure> {
+        overview::cluster_overview(&service.observer, call.deadline, false).await
     }
+}
 
-    async fn set_log_level(
-        &self,
-        request: Request<v1::SetLogLevelRequest>,
-    ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
-        self.call(request, async |message, _call, _permit| {
-            let (level, actor) = members::set_log_level(message)?;
-            let log_level = self.observer.log_level.set(level)?;
-            // Logged at `warn`, so that the line appears unless only errors are logged.
-            tracing::warn!(
-                log_level,
-                actor = actor.actor,
-                reason = actor.reason,
-                "the log level was changed"
-            );
-            Ok(v1::SetLogLevelResponse { level: log_level })
-        })
-        .await
+impl Local for v1::SetLogLevelRequest {
+    type Response = v1::SetLogLevelResponse;
+
+    async fn answer_here(self, service: &Service, _: &Call) -> Result<v1::SetLogLevelResponse, Failure> {
+        let (level, actor) = members::set_log_level(self)?;
+        let log_level = service.observer.log_level.set(level)?;
+        // Logged at `warn`, so that the line appears unless only errors are logged.
+        tracing::warn!(
+            log_level,
+            actor = actor.actor,
+            reason = actor.reason,
+            "the log level was changed"
+        );
+        Ok(v1::SetLogLevelResponse { level: log_level })
     }
+}
 
-    type ExportStateStream = state_export::StateStream;
+fn export_state(
+    service: &Service,
+    request: Request<v1::ExportStateRequest>,
+) -> CallFuture<'_, state_export::StateStream> {
+    service.start_stream(request, async |message, call, permit| {
+        state_export::start(&service.streams, reads::export_state(message)?, &call, permit).await
+    })
+}
 
-    async fn export_state(
-        &self,
-        request: Request<v1::ExportStateRequest>,
-    ) -> Result<Response<state_export::StateStream>, Status> {
-        self.call(request, async |message, call, permit| {
-            state_export::start(&self.streams, reads::export_state(message)?, &call, permit).await
-        })
-        .await
-    }
+impl Local for v1::ReleaseStateRequest {
+    type Response = v1::ReleaseStateResponse;
 
-    async fn release_state(
-        &self,
-        request: Request<v1::ReleaseStateRequest>,
-    ) -> Result<Response<v1::ReleaseStateResponse>, Status> {
-        self.call(request, async |message, _call, _permit| {
-            state_export::release_kept_snapshot(&self.shard, reads::release_state(message)?).await?;
-            Ok(v1::ReleaseStateResponse {})
-        })
-        .await
+    async fn answer_here(self, service: &Service, _: &Call) -> Result<v1::ReleaseStateResponse, Failure> {
+        state_export::release_kept_snapshot(&service.shard, reads::release_state(self)?).await?;
+        Ok(v1::ReleaseStateResponse {})
     }
 }

@@ -11,7 +11,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_duties::log_clock;
 use holdfast_node_shard::reads::read_barrier;
-use holdfast_node_write::proposal;
+use holdfast_node_shard::write::proposal;
 use holdfast_types::{FieldViolation, Rejection, Stamp};
 use holdfast_wire::convert::{members, time};
 use holdfast_wire::v1;

@@ -11,50 +11,49 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_calls::{Calls, audit};
+use holdfast_node_shard::write::Done;
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::Done;
 use holdfast_storage::schema::RowView;
 use holdfast_types::{AccountId, CredentialId};
 use holdfast_wire::convert::credentials as messages;
 use holdfast_wire::convert::mutations;
-use holdfast_wire::v1::credential_service_server::CredentialService;
 use holdfast_wire::{convert, v1};
-use tonic::{Request, Response, Status};
 
 use super::handlers::handlers;
 use super::{Service, login_rows};
+use crate::exchange::{Afterwards, TypedExchange};
+use crate::jobs::Local;
 use crate::leader_reads::{self, Read};
 
-#[tonic::async_trait]
-impl CredentialService for Service {
-    handlers! {
-        mutate add_credential(AddCredentialRequest), messages::add_credential;
-        mutate replace_credential(ReplaceCredentialRequest), messages::replace_credential;
-        mutate revoke_credential(RevokeCredentialRequest), messages::revoke_credential;
-        read list_credentials(ListCredentialsRequest);
-        mutate record_login(RecordLoginRequest), messages::record_login;
-        mutate complete_login(CompleteLoginRequest), messages::complete_login;
-    }
+handlers! {
+    mutate AddCredentialRequest, messages::add_credential;
+    mutate ReplaceCredentialRequest, messages::replace_credential;
+    mutate RevokeCredentialRequest, messages::revoke_credential;
+    read ListCredentialsRequest;
+    mutate RecordLoginRequest, messages::record_login;
+    mutate CompleteLoginRequest, messages::complete_login;
+    local GetLoginRecordRequest;
+}
 
-    async fn get_login_record(
-        &self,
-        request: Request<v1::GetLoginRecordRequest>,
-    ) -> Result<Response<v1::GetLoginRecordResponse>, Status> {
-        self.call(
-            request,
-            async |message: v1::GetLoginRecordRequest, call: Call, _permit| {
-                let has_secrets = !message.credential_kinds.is_empty();
-                let context = message.context.clone().unwrap_or_default();
-                let mut record = leader_reads::answer(&self.calls, message, &call).await?.decoded();
-                self.redactor(&call).redact(&mut record.account);
-                // This node audits the read, even if the leader has answered it.
-                if has_secrets {
-                    audit::record_credentials_read(&self.calls, &call, context, &record.name);
-                }
-                Ok(record)
-            },
-        )
-        .await
+impl Local for v1::GetLoginRecordRequest {
+    type Response = v1::GetLoginRecordResponse;
+
+    async fn answer_here(
+        self,
+        service: &Service,
+        call: &Call,
+    ) -> Result<v1::GetLoginRecordResponse, Failure> {
+        let has_secrets = !self.credential_kinds.is_empty();
+        let context = self.context.clone().unwrap_or_default();
+        let mut read = TypedExchange::of_read(self);
+        leader_reads::answer(&service.calls, &mut read, call, Afterwards::Discard).await?;
+        let mut record = read.response.decoded();
+        service.redactor(call).redact(&mut record.account);
+        // This node audits the read, even if the leader has answered it.
+        if has_secrets {
+            audit::record_credentials_read(&service.calls, call, context, &record.name);
+        }
+        Ok(record)
     }
 }
 

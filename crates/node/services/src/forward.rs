@@ -12,13 +12,13 @@ use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::lifecycle::Phase;
 use holdfast_node_base::trace::TraceContext;
+use holdfast_node_base::transport::PeerCertificate;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::telemetry::ForwardedRequestObserver;
-use holdfast_node_members::{
+use holdfast_node_calls::members::{
     auto_join, divergence, fitness, joining, messages, node_id, rebuilding, removal, roster, zones,
 };
-use holdfast_node_observe::{Observer, overview};
-use holdfast_node_transport::PeerCertificate;
+use holdfast_node_calls::telemetry::ForwardedRequestObserver;
+use holdfast_node_duties::observe::{Observer, overview};
 use holdfast_types::{Caller, NodeId};
 use holdfast_wire::internal::forward_service_server::ForwardService;
 use holdfast_wire::internal::{

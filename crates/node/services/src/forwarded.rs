@@ -1,46 +1,31 @@
 //! Dispatches a forwarded request by its name, then admits and executes it, if this node leads.
 //!
-//! Only the functions in a [`Handler`] know the types of a request. The rest is compiled once for
-//! all methods.
+//! Only [`Handler::decode`] knows the type of a request. The rest is compiled once for all methods.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use holdfast_api::methods::Callers;
 use holdfast_markers::reached;
-use holdfast_node_base::admission::{Permit, WorkKind};
+use holdfast_node_base::admission::WorkKind;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::forwardable::Forwardable;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_calls::{Calls, access, for_each_step};
-use holdfast_types::RealmId;
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::{internal, v1};
-use prost::{DecodeError, Message};
+use prost::DecodeError;
 
+use crate::exchange::{Afterwards, Exchange, TypedExchange, unchecked};
 use crate::leader_reads::Read;
-
-/// The future of a request's encoded response.
-type ResponseFuture<'a> = BoxFuture<'a, Result<Bytes, Failure>>;
-
-/// The work that answers a decoded request.
-type RequestJob =
-    Box<dyn for<'a> FnOnce(&'a Calls, &'a Call, Option<Arc<Permit>>) -> ResponseFuture<'a> + Send>;
-
-/// A decoded request.
-struct DecodedRequest {
-    realm: Option<RealmId>,
-    job: RequestJob,
-}
 
 /// How the leader handles one kind of request.
 struct Handler {
     callers: Callers,
     work: Option<WorkKind>,
     is_read: bool,
-    decode: fn(Bytes) -> Result<DecodedRequest, DecodeError>,
+    decode: fn(Bytes) -> Result<Box<dyn Exchange>, DecodeError>,
 }
 
 impl Handler {
@@ -50,15 +35,10 @@ impl Handler {
             work: M::WORK,
             is_read: false,
             decode: |request| {
-                let message = M::decode(request)?;
-                Ok(DecodedRequest {
-                    realm: message.addressed_realm(),
-                    job: Box::new(|calls, call, permit| {
-                        Box::pin(
-                            async move { Ok(message.run(calls, call, permit).await?.encode_to_vec().into()) },
-                        )
-                    }),
-                })
+                Ok(Box::new(TypedExchange::of_mutation(
+                    M::decode(request)?,
+                    unchecked,
+                )))
             },
         }
     }
@@ -69,17 +49,7 @@ impl Handler {
             callers: M::CALLERS,
             work: M::WORK,
             is_read: true,
-            decode: |request| {
-                let message = M::decode(request)?;
-                Ok(DecodedRequest {
-                    realm: message.addressed_realm(),
-                    job: Box::new(|calls, call, _| {
-                        Box::pin(async move {
-                            Ok(message.answer_encoded(calls, call).await?.encode_to_vec().into())
-                        })
-                    }),
-                })
-            },
+            decode: |request| Ok(Box::new(TypedExchange::of_read(M::decode(request)?))),
         }
     }
 
@@ -136,21 +106,23 @@ pub(super) async fn execute(
         Some(work) => Some(Arc::new(shard.admit(work, request.len())?)),
         None => None,
     };
-    let DecodedRequest { realm, job } = (handler.decode)(request).map_err(|error| {
+    let mut exchange = (handler.decode)(request).map_err(|error| {
         let problem = Problem::new(Reason::Internal, "a forwarded request cannot be read");
         Failure::from(problem.fact("cause", error))
     })?;
     let call = Call {
-        realm,
+        realm: exchange.realm(),
         ..call.clone()
     };
     // The forwarding node has already authorized the caller, but its access rules may be stale.
     access::admit(shard, handler.callers, &call).await?;
-    let response = job(calls, &call, permit.clone()).await?;
+    exchange
+        .execute(calls, &call, permit.clone(), Afterwards::Discard)
+        .await?;
     if handler.is_read {
         // Authorize again after the read barrier: a leader that was deposed without noticing had
         // stale access rules.
         access::admit(shard, handler.callers, &call).await?;
     }
-    Ok(response)
+    Ok(exchange.encoded_response())
 }

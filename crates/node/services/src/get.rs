@@ -5,7 +5,6 @@
 
 use bytes::Bytes;
 use holdfast_accounts as accounts;
-use holdfast_api::encoded::Encoded;
 use holdfast_markers::reached;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
@@ -24,6 +23,7 @@ use holdfast_wire::v1;
 use prost::Message;
 
 use super::account::RESPONSE_BYTES_MAX;
+use crate::encoded::Encoded;
 use crate::leader_reads::Read;
 use crate::point_reads::{Found, PointRead, Query, ReadContext, ReadFootprintFn};
 

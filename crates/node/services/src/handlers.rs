@@ -1,161 +1,107 @@
-//! The handlers of the methods whose request is [`ExecuteOnLeader`], a [`Read`] or a [`PointRead`].
+//! The table of all public methods' handlers. The file of each service declares its own, with
+//! [`handlers!`].
 
-use std::sync::Arc;
-
-use holdfast_api::encoded::Encoded;
-use holdfast_api::methods::Rpc;
-use holdfast_node_base::failure::Failure;
-use holdfast_node_calls::Calls;
-use holdfast_node_calls::access::disclosure::{DisclosesAccounts, DisclosurePolicy};
-use holdfast_node_calls::call::Call;
-use holdfast_node_calls::router::{self, ExecuteOnLeader};
-use holdfast_node_shard::legal_holds::HoldRedactor;
-use holdfast_types::Rejection;
-use tonic::Request;
+use bytes::Bytes;
+use holdfast_api::methods::Method;
+use holdfast_wire::v1;
+use tonic::{Request, Status};
 
 use super::Service;
-use super::call_group::{CallFuture, CallGroup};
-use crate::leader_reads::{self, Read};
-use crate::point_reads::{self, PointRead, ReadyResponse};
+use crate::batched_calls::{StartCallsFn, start_point_read_groups};
+use crate::call_group::{CallFuture, Origin};
+use crate::jobs::Job;
+use crate::point_reads::{self, PointRead};
+use crate::server::{Incoming, Outgoing};
 
-/// Declares handlers in the `impl` of a service: `read list_items(ListItemsRequest);`, the same
-/// with `point_read`, or `mutate put_item(PutItemRequest), check;` with the function that validates
-/// the request.
+/// Decodes a request, or refuses it with an error of the transport.
+pub(crate) type DecodeJobFn = fn(Bytes) -> Result<Job, Status>;
+
+/// How the calls of a method are answered.
+#[derive(Clone, Copy)]
+pub(crate) enum Handler {
+    /// Each call is a job, whether it comes alone or in a batch.
+    Job(DecodeJobFn),
+    PointRead {
+        alone: fn(&Service, Request<Bytes>) -> CallFuture<'_, Bytes>,
+        batched: StartCallsFn,
+    },
+    Stream(fn(Incoming) -> Outgoing),
+}
+
+/// The request of a method that has a handler. A method without one does not compile.
+pub(crate) trait Handled {
+    const HANDLER: Handler;
+}
+
+/// Declares the handlers of requests. A line is one of these:
 ///
-/// They have the signature that `async_trait` gives. They are not `async`, because the compiler
-/// would prove for each one again that the whole node is `Sync`.
+/// ```text
+/// mutate PutItemRequest, check;             ExecuteOnLeader; `check` validates the request
+/// read ListItemsRequest;                    Read
+/// point_read GetItemRequest;                PointRead
+/// local GetStatusRequest;                   Local
+/// stream ExportAccountsRequest, start;      the responses are a stream
+/// duplex ImportAccountsRequest, start;      so are the requests
+/// ```
 macro_rules! handlers {
-    ($($way:ident $name:ident($request:ident) $(, $check:expr)?;)*) => {$(
-        fn $name<'s: 'a, 'a>(
-            &'s self,
-            request: tonic::Request<v1::$request>,
-        ) -> super::call_group::CallFuture<'a, <v1::$request as holdfast_node_calls::forwardable::Forwardable>::Response> {
-            self.$way(request $(, $check)?)
+    (@ mutate $request:ident, $check:expr) => {
+        $crate::handlers::Handler::Job(|bytes| {
+            $crate::jobs::Job::of_mutation::<_, v1::$request>(bytes, |request| {
+                let check: fn(v1::$request) -> Result<_, holdfast_types::Rejection> = $check;
+                check(request).map(drop)
+            })
+        })
+    };
+    (@ read $request:ident) => {
+        $crate::handlers::Handler::Job($crate::jobs::Job::of_read::<v1::$request>)
+    };
+    (@ point_read $request:ident) => {
+        $crate::handlers::Handler::of_point_read::<v1::$request>()
+    };
+    (@ local $request:ident) => {
+        $crate::handlers::Handler::Job($crate::jobs::Job::of_local::<v1::$request>)
+    };
+    (@ stream $request:ident, $start:expr) => {
+        $crate::handlers::Handler::Stream(|call| call.server_streaming::<v1::$request, _>($start))
+    };
+    (@ duplex $request:ident, $start:expr) => {
+        $crate::handlers::Handler::Stream(|call| call.streaming::<v1::$request, _>($start))
+    };
+    ($($way:ident $request:ident $(, $function:expr)?;)*) => {$(
+        impl $crate::handlers::Handled for v1::$request {
+            const HANDLER: $crate::handlers::Handler = handlers!(@ $way $request $(, $function)?);
         }
     )*};
 }
 pub(super) use handlers;
 
+impl Handler {
+    pub(crate) const fn of_point_read<M: PointRead + prost::Name>() -> Self {
+        Handler::PointRead {
+            alone: point_reads::answer_alone::<M>,
+            batched: start_point_read_groups::<M>,
+        }
+    }
+
+    pub(crate) fn of(method: &Method) -> Self {
+        macro_rules! table {
+            ($($request:ident)*) => { &[$(v1::$request::HANDLER),*] };
+        }
+        static ALL: &[Handler] = holdfast_api::with_all_requests!(table);
+        ALL[method.number]
+    }
+}
+
 impl Service {
-    /// Runs a mutating call, which the leader executes.
-    pub(super) fn mutate<Layer, M: ExecuteOnLeader<Layer> + DisclosesAccounts + Rpc, Checked: 'static>(
-        &self,
-        request: Request<M>,
-        check: fn(M) -> Result<Checked, Rejection>,
-    ) -> CallFuture<'_, M::Response> {
-        // An async closure is avoided here, because its future would hold a second copy of the
-        // message.
-        self.call(request, move |message: M, call, permit| async move {
-            // A malformed request is refused even if there is no leader. The leader itself
-            // validates the request when it executes it.
-            let leadership = self.shard.leadership();
-            if !(leadership.is_me && leadership.ready) {
-                check(message.clone())?;
-            }
-            let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
-            let _reserved = policy
-                .map(|policy| policy.reserve_quota_for_write(&self.calls, &call))
-                .transpose()?;
-            let mut response = router::route(&self.calls, &message, &call, permit.map(Arc::new)).await?;
-            M::redact(&mut response, self.redactor(&call));
-            if let Some(policy) = policy {
-                policy.record_write(
-                    &self.calls,
-                    &call,
-                    M::METHOD,
-                    &message.disclosed_accounts(&response),
-                );
-            }
-            Ok(response)
-        })
+    /// Answers a call without streams that has arrived alone.
+    pub(crate) fn answer_alone(&self, method: &Method, request: Request<Bytes>) -> CallFuture<'_, Bytes> {
+        match Handler::of(method) {
+            Handler::Job(decode) => Box::pin(async move {
+                let (origin, request) = Origin::of(request);
+                self.run_job(decode(request)?, origin).await
+            }),
+            Handler::PointRead { alone, .. } => alone(self, request),
+            Handler::Stream(_) => unreachable!("the server passes a stream to its own handler"),
+        }
     }
-
-    /// Runs a read. If this node lags behind the leader, the leader may answer it.
-    pub(super) fn read<M: Read + DisclosesAccounts + Rpc>(
-        &self,
-        request: Request<M>,
-    ) -> CallFuture<'_, M::Response> {
-        self.read_encoded(request, Encoded::decoded)
-    }
-
-    /// Like [`Service::read`], for a handler that can send encoded accounts.
-    pub(super) fn read_encoded<M: Read + DisclosesAccounts + Rpc, T: Send + 'static>(
-        &self,
-        request: Request<M>,
-        form: fn(Encoded<M::Response>) -> T,
-    ) -> CallFuture<'_, T> {
-        self.call(request, move |message: M, call, permit| async move {
-            let _permit = permit;
-            let policy = DisclosurePolicy::of(&self.calls, &call, message.selection())?;
-            let with_policy = policy.map(|policy| (policy, Box::new(message.clone())));
-            let response = leader_reads::answer(&self.calls, message, &call).await?;
-            let with_policy = with_policy
-                .as_ref()
-                .map(|(policy, message)| (*policy, &**message));
-            apply_disclosure::<M>(&self.calls, &call, with_policy, response).map(form)
-        })
-    }
-
-    /// Runs an unbatched point read, as a batch of one.
-    pub(super) fn point_read<M: PointRead>(&self, request: Request<M>) -> CallFuture<'_, M::Response> {
-        self.point_read_encoded(request, Encoded::decoded)
-    }
-
-    /// Like [`Service::point_read`], for a handler that can send encoded accounts.
-    pub(super) fn point_read_encoded<M: PointRead, T: Send + 'static>(
-        &self,
-        request: Request<M>,
-        form: fn(Encoded<M::Response>) -> T,
-    ) -> CallFuture<'_, T> {
-        Box::pin(async move {
-            let (metadata, extensions, message) = request.into_parts();
-            let head = Request::from_parts(metadata, extensions, ());
-            let (mut call, arrival) = self.build_call_context(M::METHOD, head).await?;
-            call.realm = message.realm();
-            let (traces, mut only) = (vec![call.trace.clone()], None);
-            let call_group = CallGroup::begin(&self.calls, M::METHOD, call, arrival, traces);
-            point_reads::answer_all(call_group, &[message], &mut |_, answer| {
-                only.replace(answer).is_some()
-            })
-            .await;
-            Ok(only
-                .expect("each call gets an answer")?
-                .map(|ready| form(ready.into_response())))
-        })
-    }
-}
-
-/// Redacts the response of a read for its caller, and counts and audits the accounts in it.
-pub(super) fn redact_and_record_disclosure<M: DisclosesAccounts + Rpc>(
-    calls: &Calls,
-    call: &Call,
-    message: &M,
-    response: ReadyResponse<M::Response>,
-) -> Result<ReadyResponse<M::Response>, Failure> {
-    let policy = DisclosurePolicy::of(calls, call, message.selection())?;
-    if policy.is_none() && matches!(response, ReadyResponse::Bytes(_)) {
-        return Ok(response);
-    }
-    apply_disclosure(calls, call, policy.zip(Some(message)), response.into_response())
-        .map(ReadyResponse::from)
-}
-
-fn apply_disclosure<M: DisclosesAccounts + Rpc>(
-    calls: &Calls,
-    call: &Call,
-    with_policy: Option<(DisclosurePolicy, &M)>,
-    mut response: Encoded<M::Response>,
-) -> Result<Encoded<M::Response>, Failure> {
-    // Accounts that the module `get` has encoded are already redacted, so only the rest of the
-    // response needs it.
-    M::redact(
-        &mut response.rest,
-        HoldRedactor::of(&calls.shard, &call.caller, call.realm.as_ref()),
-    );
-    let Some((policy, message)) = with_policy else {
-        return Ok(response);
-    };
-    let response = response.decoded();
-    policy.charge(calls, call, M::METHOD, &message.disclosed_accounts(&response))?;
-    Ok(response.into())
 }

@@ -8,11 +8,11 @@
 use holdfast_accounts::{self as accounts, Versioned, View as _, kind};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::call::Call;
+use holdfast_node_calls::streams::changes::to_message;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::reads::ROWS_PER_YIELD;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::{SHARD, Shard};
-use holdfast_node_streams::changes::to_message;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::change::{ChangeLog, Found};
 use holdfast_types::{Account, PreviousChangeLocation};

@@ -17,19 +17,16 @@ use holdfast_wire::convert::reads::LOOKUP_VALUE_FIELD;
 use holdfast_wire::convert::{accounts as account_messages, identifiers as messages, time};
 use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
-use holdfast_wire::v1::identifier_service_server::IdentifierService;
 
 use super::Service;
 use super::handlers::handlers;
 use crate::leader_reads::Read;
 
-impl IdentifierService for Service {
-    handlers! {
-        read check_identifier(CheckIdentifierRequest);
-        mutate release_identifier(ReleaseIdentifierRequest), messages::release_identifier;
-        mutate create_verification_code(CreateVerificationCodeRequest), messages::create_verification_code;
-        mutate redeem_verification_code(RedeemVerificationCodeRequest), messages::redeem_verification_code;
-    }
+handlers! {
+    read CheckIdentifierRequest;
+    mutate ReleaseIdentifierRequest, messages::release_identifier;
+    mutate CreateVerificationCodeRequest, messages::create_verification_code;
+    mutate RedeemVerificationCodeRequest, messages::redeem_verification_code;
 }
 
 impl Read for v1::CheckIdentifierRequest {

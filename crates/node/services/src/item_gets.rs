@@ -1,7 +1,6 @@
 //! GetItem and LookupItem. LookupItem is how sessions are checked.
 
 use holdfast_accounts::{self as accounts, ItemKeyLookup, View as _};
-use holdfast_api::encoded::Encoded;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_storage::engine::EngineError;
@@ -16,6 +15,7 @@ use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::Problem;
 use holdfast_wire::v1;
 
+use crate::encoded::Encoded;
 use crate::item_reads::{
     declared_collection, found_or_error, invalid, read_item, realm_of, require_readable,
 };

@@ -12,12 +12,11 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::{execute, execute_all, prepare_requests};
 use holdfast_node_calls::router::ExecuteOnLeader;
-use holdfast_node_write::Done;
+use holdfast_node_shard::write::Done;
 use holdfast_types::{Item, RealmId};
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::{accounts, items, mutations, time, transactions};
 use holdfast_wire::v1;
-use holdfast_wire::v1::item_service_server::ItemService;
 use prost::Message;
 
 use super::Service;
@@ -25,25 +24,23 @@ use super::account::RESPONSE_BYTES_MAX;
 use super::batch::results_or_batch_failure;
 use super::handlers::handlers;
 
-impl ItemService for Service {
-    handlers! {
-        point_read get_item(GetItemRequest);
-        point_read lookup_item(LookupItemRequest);
-        read batch_get_items(BatchGetItemsRequest);
-        read list_items(ListItemsRequest);
-        mutate put_item(PutItemRequest), transactions::put_item;
-        mutate update_item(UpdateItemRequest), transactions::update_item;
-        mutate delete_item(DeleteItemRequest), transactions::delete_item;
-        mutate take_item(TakeItemRequest), transactions::take_item;
-        mutate increment_item(IncrementItemRequest), transactions::increment_item;
-        mutate delete_collection(DeleteCollectionRequest), transactions::delete_collection;
-        mutate transact(TransactRequest), transactions::transact;
-        mutate batch_transact(BatchTransactRequest), transactions::batch_transact;
-        mutate slide_session(SlideSessionRequest), transactions::slide_session;
-        mutate rotate_session(RotateSessionRequest), transactions::rotate_session;
-        mutate end_session(EndSessionRequest), transactions::end_session;
-        read get_collection(GetCollectionRequest);
-    }
+handlers! {
+    point_read GetItemRequest;
+    point_read LookupItemRequest;
+    read BatchGetItemsRequest;
+    read ListItemsRequest;
+    mutate PutItemRequest, transactions::put_item;
+    mutate UpdateItemRequest, transactions::update_item;
+    mutate DeleteItemRequest, transactions::delete_item;
+    mutate TakeItemRequest, transactions::take_item;
+    mutate IncrementItemRequest, transactions::increment_item;
+    mutate DeleteCollectionRequest, transactions::delete_collection;
+    mutate TransactRequest, transactions::transact;
+    mutate BatchTransactRequest, transactions::batch_transact;
+    mutate SlideSessionRequest, transactions::slide_session;
+    mutate RotateSessionRequest, transactions::rotate_session;
+    mutate EndSessionRequest, transactions::end_session;
+    read GetCollectionRequest;
 }
 
 /// The parts of a transaction's request that are needed to build its response.

@@ -6,11 +6,11 @@
 //! whichever answer is ready first: the leader's or its own.
 
 use std::future::Future;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::time::Duration;
 
-use futures::TryFutureExt;
-use holdfast_api::encoded::Encoded;
+use bytes::Bytes;
+use futures::future::BoxFuture;
 use holdfast_consensus::CatchUp;
 use holdfast_markers::reached;
 use holdfast_metrics::handle;
@@ -18,10 +18,14 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_base::metric_definitions::READS_FORWARDED_TOTAL;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_calls::forwardable::{Forwardable, RequestAndResponse, TypeErasedRequest};
+use holdfast_node_calls::forwardable::{Forwardable, TypeErasedRequest};
 use holdfast_node_calls::router;
 use holdfast_node_shard::Shard;
-use holdfast_wire::status::reason_is_final_for_request_id;
+use holdfast_wire::status::{Problem, Reason, reason_is_final_for_request_id};
+use prost::DecodeError;
+
+use crate::encoded::Encoded;
+use crate::exchange::{Afterwards, Exchange};
 
 /// How long a read waits for this node to catch up before the leader is asked. It is much longer
 /// than a healthy node takes, so that under load the leader does not get the reads of all nodes.
@@ -42,7 +46,7 @@ pub(crate) trait Read: Forwardable {
         calls: &Calls,
         call: &Call,
     ) -> impl Future<Output = Result<Encoded<Self::Response>, Failure>> + Send {
-        self.answer(calls, call).map_ok(Encoded::from)
+        async move { self.answer(calls, call).await.map(Encoded::from) }
     }
 }
 
@@ -57,42 +61,69 @@ pub(crate) async fn wait_unless_lagging<T>(shard: &Shard, wait: impl Future<Outp
 }
 
 /// Answers a read locally, and also asks the leader if this node lags.
-pub(crate) async fn answer<M: Read>(
+pub(crate) async fn answer(
     calls: &Calls,
-    read: M,
+    read: &mut dyn Exchange,
     call: &Call,
-) -> Result<Encoded<M::Response>, Failure> {
+    afterwards: Afterwards,
+) -> Result<(), Failure> {
     if calls.shard.leadership().is_me {
-        return read.answer_encoded(calls, call).await;
+        return read.execute(calls, call, None, afterwards).await;
     }
     // Boxed. Otherwise the leader would copy this large future with every read.
-    Box::pin(answer_hedged(calls, read, call, HEDGE_DELAY)).await
+    Box::pin(answer_hedged(calls, read, call, afterwards, HEDGE_DELAY)).await
 }
 
 /// Answers a read locally. Also asks the leader if catching up takes longer than `delay`.
-pub(crate) async fn answer_hedged<M: Read>(
+pub(crate) async fn answer_hedged(
     calls: &Calls,
-    read: M,
+    read: &mut dyn Exchange,
     call: &Call,
+    afterwards: Afterwards,
     delay: Duration,
-) -> Result<Encoded<M::Response>, Failure> {
-    let request = read.clone();
-    let (mut exchange, mut own) = (RequestAndResponse::of(&request), None);
-    {
-        let here = pin!(
-            read.answer_encoded(calls, call)
-                .map_ok(|answer| own = Some(answer))
-        );
-        race_with_leader(&calls.shard, here, &mut exchange, call, delay).await?;
-    }
-    let answer = own.or(exchange.response.map(Encoded::from));
-    Ok(answer.expect("a read succeeds only with an answer"))
+) -> Result<(), Failure> {
+    let mut hedge = Hedge {
+        name: read.name(),
+        request: read.encoded(),
+        response: None,
+    };
+    let here = read.execute(calls, call, None, afterwards);
+    race_with_leader(&calls.shard, here, &mut hedge, call, delay).await?;
+    let Some(response) = hedge.response else {
+        return Ok(());
+    };
+    read.set_response(response).map_err(|error| {
+        let problem = Problem::new(Reason::Internal, "the leader's answer cannot be read");
+        problem.fact("cause", error).into()
+    })
 }
 
-/// Races the local read `here` against the leader's response. It is compiled once for all methods.
+/// The copy of a read that goes to the leader, and the leader's response once there is one.
+struct Hedge {
+    name: &'static str,
+    request: Vec<u8>,
+    response: Option<Bytes>,
+}
+
+impl TypeErasedRequest for Hedge {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn encoded(&self) -> Vec<u8> {
+        self.request.clone()
+    }
+
+    fn set_response(&mut self, answer: Bytes) -> Result<(), DecodeError> {
+        self.response = Some(answer);
+        Ok(())
+    }
+}
+
+/// Races the local read `here` against the leader's response.
 async fn race_with_leader(
     shard: &Shard,
-    here: Pin<&mut (dyn Future<Output = Result<(), Failure>> + Send + '_)>,
+    here: BoxFuture<'_, Result<(), Failure>>,
     exchange: &mut dyn TypeErasedRequest,
     call: &Call,
     delay: Duration,
@@ -111,8 +142,7 @@ async fn race_with_leader(
     }
 }
 
-/// Forwards the read, and stores the response in `exchange`. `None`: the leader cannot answer now,
-/// or its release does not accept forwarded reads.
+/// Forwards the read, and stores the response in `exchange`. `None`: the leader cannot answer now.
 async fn ask_leader(
     shard: &Shard,
     exchange: &mut dyn TypeErasedRequest,

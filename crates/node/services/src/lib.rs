@@ -1,6 +1,9 @@
 //! The gRPC services. Each handler parses the request, calls the modules that do the work, and
-//! builds the response. `Service::call` has the handling that all calls share, except for imports,
-//! whose requests are streams.
+//! builds the response.
+//!
+//! `server` receives a call, and finds its handler in `handlers`. Most calls then take the one path
+//! in `jobs`, and the most frequent ones that in `point_reads`. `call_group` has the handling that
+//! all calls share, except for imports, whose requests are streams.
 #![forbid(unsafe_code)]
 
 mod account;
@@ -14,6 +17,8 @@ mod confirm_time;
 mod consent;
 mod consumers;
 mod credentials;
+mod encoded;
+mod exchange;
 mod forward;
 mod forwarded;
 mod get;
@@ -23,6 +28,7 @@ mod identifiers;
 mod item_gets;
 mod item_reads;
 mod items;
+mod jobs;
 mod leader_reads;
 mod lifecycle;
 mod list;
@@ -39,18 +45,21 @@ mod receipt;
 mod revocation;
 mod roles;
 mod search;
+mod server;
 mod sessions;
 
 use std::sync::Arc;
 
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_members::Members;
-use holdfast_node_observe::Observer;
+use holdfast_node_calls::members::Members;
+use holdfast_node_calls::streams::Streams;
+use holdfast_node_duties::observe::Observer;
 use holdfast_node_shard::Shard;
 use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_node_shard::node::Node;
-use holdfast_node_streams::Streams;
+
+pub use self::server::routes;
 
 /// The implementation of all public services.
 #[derive(Clone)]

@@ -10,24 +10,20 @@ use holdfast_storage::schema::{self, RowView};
 use holdfast_wire::convert::{accounts, lifecycle as messages};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
-use holdfast_wire::v1::lifecycle_service_server::LifecycleService;
 
-use super::Service;
 use super::handlers::handlers;
 use crate::leader_reads::Read;
 
-impl LifecycleService for Service {
-    handlers! {
-        mutate add_restriction(AddRestrictionRequest), messages::add_restriction;
-        mutate remove_restriction(RemoveRestrictionRequest), messages::remove_restriction;
-        mutate place_legal_hold(PlaceLegalHoldRequest), messages::place_legal_hold;
-        read get_held_account(GetHeldAccountRequest);
-        mutate lift_legal_hold(LiftLegalHoldRequest), messages::lift_legal_hold;
-        mutate purge_account(PurgeAccountRequest), messages::purge_account;
-        mutate end_sessions(EndSessionsRequest), messages::end_sessions;
-        mutate merge_accounts(MergeAccountsRequest), messages::merge_accounts;
-        mutate undo_merge(UndoMergeRequest), messages::undo_merge;
-    }
+handlers! {
+    mutate AddRestrictionRequest, messages::add_restriction;
+    mutate RemoveRestrictionRequest, messages::remove_restriction;
+    mutate PlaceLegalHoldRequest, messages::place_legal_hold;
+    read GetHeldAccountRequest;
+    mutate LiftLegalHoldRequest, messages::lift_legal_hold;
+    mutate PurgeAccountRequest, messages::purge_account;
+    mutate EndSessionsRequest, messages::end_sessions;
+    mutate MergeAccountsRequest, messages::merge_accounts;
+    mutate UndoMergeRequest, messages::undo_merge;
 }
 
 impl Read for v1::GetHeldAccountRequest {

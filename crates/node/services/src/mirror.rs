@@ -8,7 +8,7 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{FieldViolation, Realm, Rejection};

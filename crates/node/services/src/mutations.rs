@@ -10,7 +10,7 @@ use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_duties::item_cleanup;
-use holdfast_node_write::Done;
+use holdfast_node_shard::write::Done;
 use holdfast_types::{AccountId, Secret};
 use holdfast_wire::convert::{accounts, lifecycle, mutations};
 use holdfast_wire::v1;

@@ -15,24 +15,29 @@ mod query;
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use holdfast_api::decode_request;
 use holdfast_api::methods::Audit;
 use holdfast_markers::reached;
 use holdfast_node_base::admission::{Permit, UNRESERVED_RESPONSE_BYTES_MAX};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
+use holdfast_node_calls::access::disclosure::DisclosurePolicy;
 use holdfast_node_calls::call::Call;
+use holdfast_node_shard::legal_holds::HoldRedactor;
 use holdfast_storage::reading::{READINGS_PER_FETCH, Reading};
 use holdfast_types::Millis;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
 pub(crate) use self::query::{
     Found, PointRead, Query, ReadContext, ReadFootprintFn, ReadyResponse, panic_error,
 };
 use self::query::{InMemoryReadOutcome, PendingQueryRead, catch_panic};
-use crate::call_group::CallGroup;
-use crate::handlers;
+use crate::Service;
+use crate::call_group::{CallFuture, CallGroup, Origin};
+use crate::exchange::{Afterwards, TypedExchange};
 use crate::leader_reads::{self, HEDGE_DELAY};
 
 /// The memory charged for a waiting read, in addition to its request.
@@ -41,6 +46,28 @@ pub(crate) const WAITING_READ_OVERHEAD_BYTES: usize = 512;
 /// Receives the response to the call at an index. Returns whether the task should yield now.
 pub(crate) type ReplyFn<'r, R> =
     dyn FnMut(usize, Result<Response<ReadyResponse<R>>, Status>) -> bool + Send + 'r;
+
+/// Answers a call that has arrived alone, as a batch of one.
+pub(crate) fn answer_alone<M: PointRead + prost::Name>(
+    service: &Service,
+    request: Request<Bytes>,
+) -> CallFuture<'_, Bytes> {
+    Box::pin(async move {
+        let (origin, request) = Origin::of(request);
+        let message: M = decode_request(request)?;
+        let (mut call, arrival) = service.build_call_context(M::METHOD, origin).await?;
+        call.realm = message.realm();
+        let (traces, mut only) = (vec![call.trace.clone()], None);
+        let call_group = CallGroup::begin(&service.calls, M::METHOD, call, arrival, traces);
+        answer_all(call_group, &[message], &mut |_, answer| {
+            only.replace(answer).is_some()
+        })
+        .await;
+        Ok(only
+            .expect("each call gets an answer")?
+            .map(ReadyResponse::into_bytes))
+    })
+}
 
 /// Answers the calls of a group. They must have the same consistency.
 pub(crate) async fn answer_all<M: PointRead>(
@@ -217,7 +244,7 @@ impl<M: PointRead> ReadBatch<'_, '_, M> {
             return false;
         }
         let shown = found.and_then(|found| {
-            handlers::redact_and_record_disclosure(on.calls, on.call, &self.messages[at], found.response)
+            redact_and_record_disclosure(on.calls, on.call, &self.messages[at], found.response)
         });
         (self.reply)(at, self.call_group.end(at, shown))
     }
@@ -259,7 +286,35 @@ async fn retry_read<M: PointRead>(
 ) -> Result<ReadyResponse<M::Response>, Failure> {
     let (calls, call) = (call_group.calls, &call_group.call);
     let _permit = call_group.permit(message.encoded_len())?;
-    let response = leader_reads::answer_hedged(calls, message.clone(), call, delay).await;
+    let mut read = TypedExchange::of_read(message.clone());
+    let answered = leader_reads::answer_hedged(calls, &mut read, call, Afterwards::Discard, delay).await;
     call_group.check_roles().await?;
-    handlers::redact_and_record_disclosure(calls, call, message, response?.into())
+    answered?;
+    redact_and_record_disclosure(calls, call, message, read.response.into())
+}
+
+/// Redacts a response for its caller, and counts and audits the accounts in it.
+fn redact_and_record_disclosure<M: PointRead>(
+    calls: &Calls,
+    call: &Call,
+    message: &M,
+    response: ReadyResponse<M::Response>,
+) -> Result<ReadyResponse<M::Response>, Failure> {
+    let policy = DisclosurePolicy::of(calls, call, message.selection())?;
+    if policy.is_none() && matches!(response, ReadyResponse::Bytes(_)) {
+        return Ok(response);
+    }
+    let mut response = response.into_response();
+    let redactor = HoldRedactor::of(&calls.shard, &call.caller, call.realm.as_ref());
+    M::redact(&mut response.rest, redactor);
+    if let Some(policy) = policy {
+        response = response.decoded().into();
+        policy.charge(
+            calls,
+            call,
+            M::METHOD,
+            &message.disclosed_accounts(&response.rest),
+        )?;
+    }
+    Ok(response.into())
 }

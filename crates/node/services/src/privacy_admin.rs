@@ -19,54 +19,49 @@ use holdfast_wire::convert::accounts::account_name;
 use holdfast_wire::convert::reads::PAGE_SIZE_MAX;
 use holdfast_wire::convert::{privacy as messages, time};
 use holdfast_wire::v1;
-use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminService;
-use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::handlers::handlers;
+use crate::jobs::Local;
 use crate::leader_reads::Read;
 
-#[tonic::async_trait]
-impl PrivacyAdminService for Service {
-    handlers! {
-        read list_consumers(ListConsumersRequest);
-        read list_retention_effects(ListRetentionEffectsRequest);
-        mutate forget(ForgetRequest), |message| messages::context(message.context);
-        mutate rotate_keys(RotateKeysRequest), |message| messages::context(message.context);
-        mutate give_up_secrets(GiveUpSecretsRequest), |message| messages::give_up_secrets(&message);
-        mutate delete_consumer(DeleteConsumerRequest), |message| messages::delete_consumer(&message);
-    }
+handlers! {
+    read ListConsumersRequest;
+    read ListRetentionEffectsRequest;
+    mutate ForgetRequest, |message| messages::context(message.context);
+    mutate RotateKeysRequest, |message| messages::context(message.context);
+    mutate GiveUpSecretsRequest, |message| messages::give_up_secrets(&message);
+    mutate DeleteConsumerRequest, |message| messages::delete_consumer(&message);
+    local GetPrivacyStatusRequest;
+}
 
-    async fn get_privacy_status(
-        &self,
-        request: Request<v1::GetPrivacyStatusRequest>,
-    ) -> Result<Response<v1::GetPrivacyStatusResponse>, Status> {
-        self.call(request, async |_, _, _| {
-            let privacy = &self.observer.privacy;
-            let mut members = privacy.member_privacy_statuses().await;
-            // A member may have been removed while this node collected the members' reports. Drop
-            // its report, because the erasure progress read below does not cover it.
-            let (present, me) = (self.shard.group.members(), self.shard.node.id());
-            members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
-            let (stages, last_number) = (
-                self.shard.read_applied(ledger::stages)?.value,
-                self.shard.read_applied(ledger::last)?,
-            );
-            let erasures = v1::ErasureStatus {
-                last_number,
-                recorded_number: stages.recorded,
-                ordered_number: stages.order().number,
-                clean_number: stages.clean,
-                final_number: stages.settled,
-                oldest_unclean_time: privacy.node_privacy_status().oldest_unclean_time,
-            };
-            Ok(v1::GetPrivacyStatusResponse {
-                erasures: Some(erasures),
-                keys: Some(key_status(&self.shard)?),
-                members,
-            })
+impl Local for v1::GetPrivacyStatusRequest {
+    type Response = v1::GetPrivacyStatusResponse;
+
+    async fn answer_here(self, service: &Service, _: &Call) -> Result<v1::GetPrivacyStatusResponse, Failure> {
+        let privacy = &service.observer.privacy;
+        let mut members = privacy.member_privacy_statuses().await;
+        // A member may have been removed while this node collected the members' reports. Drop
+        // its report, because the erasure progress read below does not cover it.
+        let (present, me) = (service.shard.group.members(), service.shard.node.id());
+        members.retain(|member| member.node_id == me || present.contains_key(&member.node_id));
+        let (stages, last_number) = (
+            service.shard.read_applied(ledger::stages)?.value,
+            service.shard.read_applied(ledger::last)?,
+        );
+        let erasures = v1::ErasureStatus {
+            last_number,
+            recorded_number: stages.recorded,
+            ordered_number: stages.order().number,
+            clean_number: stages.clean,
+            final_number: stages.settled,
+            oldest_unclean_time: privacy.node_privacy_status().oldest_unclean_time,
+        };
+        Ok(v1::GetPrivacyStatusResponse {
+            erasures: Some(erasures),
+            keys: Some(key_status(&service.shard)?),
+            members,
         })
-        .await
     }
 }
 
@@ -149,12 +144,7 @@ impl ExecuteOnLeader<Service> for v1::ForgetRequest {
 }
 
 impl ExecuteOnLeader<Service> for v1::RotateKeysRequest {
-    async fn run(
-        self,
-        calls: &Calls,
-        call: &Call,
-        _: Option<Arc<Permit>>,
-    ) -> Result<Self::Response, Failure> {
+    async fn run(self, calls: &Calls, _: &Call, _: Option<Arc<Permit>>) -> Result<Self::Response, Failure> {
         messages::context(self.context.clone())?;
         // A new cluster gets its first keys together with the default realm, so this call fails
         // until that realm exists.
@@ -171,12 +161,7 @@ impl ExecuteOnLeader<Service> for v1::RotateKeysRequest {
 }
 
 impl ExecuteOnLeader<Service> for v1::GiveUpSecretsRequest {
-    async fn run(
-        self,
-        calls: &Calls,
-        call: &Call,
-        _: Option<Arc<Permit>>,
-    ) -> Result<Self::Response, Failure> {
+    async fn run(self, calls: &Calls, _: &Call, _: Option<Arc<Permit>>) -> Result<Self::Response, Failure> {
         messages::give_up_secrets(&self)?;
         let generation = privacy::giving_up::replace_lost_keys(&calls.writer, &self.lost_root_key).await?;
         let consistency_token = calls

@@ -10,35 +10,30 @@ use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::reads::{fresh_view, read_barrier};
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::declarations;
 use holdfast_node_shard::{Shard, realms, rules};
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
-use holdfast_node_write::{declarations, features};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{FieldViolation, Realm, RealmConfig, RealmId, Rejection};
 use holdfast_wire::convert::{mirror, reads, realm_life, realms as messages};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
-use holdfast_wire::v1::realm_service_server::RealmService;
-use tonic::{Request, Response, Status};
 
 use super::Service;
 use super::handlers::handlers;
 use super::search::add_index_progress;
 use crate::leader_reads::Read;
 
-#[tonic::async_trait]
-impl RealmService for Service {
-    handlers! {
-        read get_realm(GetRealmRequest);
-        read list_realms(ListRealmsRequest);
-        mutate delete_realm(DeleteRealmRequest), realm_life::delete_realm;
-        mutate undelete_realm(UndeleteRealmRequest), realm_life::undelete_realm;
-        mutate end_realm_sessions(EndRealmSessionsRequest), realm_life::end_realm_sessions;
-        mutate set_mirror(SetMirrorRequest), mirror::set_mirror;
-        mutate update_realm(UpdateRealmRequest), messages::update_realm;
-        mutate create_realm(CreateRealmRequest), realm_life::create_realm;
-    }
+handlers! {
+    read GetRealmRequest;
+    read ListRealmsRequest;
+    mutate DeleteRealmRequest, realm_life::delete_realm;
+    mutate UndeleteRealmRequest, realm_life::undelete_realm;
+    mutate EndRealmSessionsRequest, realm_life::end_realm_sessions;
+    mutate SetMirrorRequest, mirror::set_mirror;
+    mutate UpdateRealmRequest, messages::update_realm;
+    mutate CreateRealmRequest, realm_life::create_realm;
 }
 
 impl Read for v1::GetRealmRequest {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
+use holdfast_node_base::transport::Tls;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
+use holdfast_node_calls::members::overviews;
 use holdfast_node_calls::router::ExecuteOnLeader;
-use holdfast_node_members::overviews;
+use holdfast_node_shard::write::change::{ChangeResult, ReadFreshness, WriteDecision};
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_transport::Tls;
-use holdfast_node_write::change::{ChangeResult, ReadFreshness, WriteDecision};
 use holdfast_storage::schema;
 use holdfast_types::{ACCESS_RULES_MAX, AccessRules, Millis, REVOKED_CERTIFICATES_MAX, SerialNumber};
 use holdfast_wire::convert::access::{self as messages, RevokeCertificate};

@@ -5,14 +5,14 @@ use std::sync::Arc;
 
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
+use holdfast_node_base::transport;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::node::Node;
 use holdfast_node_shard::reads::fresh_view;
 use holdfast_node_shard::realms;
-use holdfast_node_transport as transport;
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::schema;
 use holdfast_types::{
     ACCESS_RULES_MAX, AccessChange, AccessRefusal, AccessRules, CALLER_PATTERN_PREFIX, Caller,
@@ -21,52 +21,47 @@ use holdfast_types::{
 use holdfast_wire::convert::{access as messages, audit, time};
 use holdfast_wire::status::{Problem, Reason};
 use holdfast_wire::v1;
-use holdfast_wire::v1::access_service_server::AccessService;
-use tonic::{Request, Response, Status};
 
 use super::handlers::handlers;
 use super::{Service, audit_log};
+use crate::jobs::Local;
 use crate::leader_reads::Read;
 
-#[tonic::async_trait]
-impl AccessService for Service {
-    handlers! {
-        read get_access(GetAccessRequest);
-        mutate update_access(UpdateAccessRequest), messages::update_access;
-        mutate revoke_certificate(RevokeCertificateRequest), messages::revoke_certificate;
-        mutate stop_caller(StopCallerRequest), messages::stop_caller;
-        read list_audit_records(ListAuditRecordsRequest);
-    }
+handlers! {
+    read GetAccessRequest;
+    mutate UpdateAccessRequest, messages::update_access;
+    mutate RevokeCertificateRequest, messages::revoke_certificate;
+    mutate StopCallerRequest, messages::stop_caller;
+    read ListAuditRecordsRequest;
+    local GetCallerRequest;
+}
 
-    async fn get_caller(
-        &self,
-        request: Request<v1::GetCallerRequest>,
-    ) -> Result<Response<v1::GetCallerResponse>, Status> {
-        self.call(request, async |message, call: Call, _permit| {
-            let freshness = messages::get_caller(message)?;
-            let fresh = fresh_view(&self.shard, &freshness, call.deadline).await?;
-            let rules = self.shard.access.read(&fresh.view);
-            let rules = rules.map_err(|error| self.shard.stop_on_unreadable_row(&error))?;
-            let none = AccessRules::default();
-            let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
-            let certificate = call.certificate.as_ref();
-            let name = call.caller.as_str();
-            let roles = rules.roles_of(name, None).into_iter();
-            Ok(v1::GetCallerResponse {
-                name: name.to_owned(),
-                realm_rules: rules
-                    .realm_roles_of(name)
-                    .map(|one| messages::realm_rule_to_message(name, one))
-                    .collect(),
-                certified: is_authenticated(&self.node, &call.caller),
-                enforced: transport::authenticates_callers(self.node.tls.as_ref()) && !rules.roles.is_empty(),
-                roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
-                consistency_token: self.shard.token(realms::DEFAULT, fresh.index),
-                certificate_serial_number: call.serial_number(),
-                certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
-            })
+impl Local for v1::GetCallerRequest {
+    type Response = v1::GetCallerResponse;
+
+    async fn answer_here(self, service: &Service, call: &Call) -> Result<v1::GetCallerResponse, Failure> {
+        let freshness = messages::get_caller(self)?;
+        let fresh = fresh_view(&service.shard, &freshness, call.deadline).await?;
+        let rules = service.shard.access.read(&fresh.view);
+        let rules = rules.map_err(|error| service.shard.stop_on_unreadable_row(&error))?;
+        let none = AccessRules::default();
+        let rules = rules.as_ref().map_or(&none, |rules| &rules.value);
+        let certificate = call.certificate.as_ref();
+        let name = call.caller.as_str();
+        let roles = rules.roles_of(name, None).into_iter();
+        Ok(v1::GetCallerResponse {
+            name: name.to_owned(),
+            realm_rules: rules
+                .realm_roles_of(name)
+                .map(|one| messages::realm_rule_to_message(name, one))
+                .collect(),
+            certified: is_authenticated(&service.node, &call.caller),
+            enforced: transport::authenticates_callers(service.node.tls.as_ref()) && !rules.roles.is_empty(),
+            roles: roles.map(|role| messages::role_to_message(role).into()).collect(),
+            consistency_token: service.shard.token(realms::DEFAULT, fresh.index),
+            certificate_serial_number: call.serial_number(),
+            certificate_expire_time: certificate.map(|shown| time::timestamp(shown.valid_until)),
         })
-        .await
     }
 }
 

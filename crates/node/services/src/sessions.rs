@@ -16,7 +16,7 @@ use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{Realm, SessionStampScope};

@@ -89,7 +89,7 @@ pub fn require_access_for_steps(
 /// Refuses an account merge if the caller may not move or delete the items in this collection. If
 /// every application may write the collection, the right to merge is enough. Any other collection
 /// may hold login secrets, such as tokens, so it requires write access.
-pub fn require_merge_access(
+pub(crate) fn require_merge_access(
     shard: &Shard,
     caller: &Caller,
     realm: &Realm,

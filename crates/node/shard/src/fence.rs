@@ -22,7 +22,7 @@ pub struct FenceStatus {
 impl Shard {
     /// The restored cluster that has replaced this one, according to the backup location or to this
     /// view.
-    pub fn successor_cluster_in(&self, view: &dyn View) -> Result<Option<String>, Failure> {
+    pub(crate) fn successor_cluster_in(&self, view: &dyn View) -> Result<Option<String>, Failure> {
         let stages = ledger::stages(view).map_err(|error| self.stop_on_unreadable_row(&error))?;
         let stored = Some(stages.value.replaced_by).filter(|id| !id.is_empty());
         Ok(stored.or_else(|| self.fence.lock().successor.clone()))
@@ -36,7 +36,7 @@ impl Shard {
 }
 
 /// Refuses a write if a restored cluster, the `successor`, has replaced this one.
-pub fn refuse_if_fenced(successor: Option<&str>) -> Result<(), Problem> {
+pub(crate) fn refuse_if_fenced(successor: Option<&str>) -> Result<(), Problem> {
     let Some(successor) = successor.filter(|_| !planted!("replaced-cluster-writes")) else {
         return Ok(());
     };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_keys::{DataKey, Keyring, ReceiptKey, RootKeys};
+use holdfast_node_base::config::Config;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_config::Config;
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::schema::keys::{Keys, RECEIPT_KEY_ID, WrappedKey};
 use holdfast_wire::status::Reason;

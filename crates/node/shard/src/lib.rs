@@ -1,4 +1,4 @@
-//! The read side of this node's replica of the shard, and the `node` that hosts it.
+//! This node's replica of the shard, and the `node` that hosts it.
 //!
 //! `reads` makes the local state as fresh as a caller requires, and `rows` reads it. `realms` and
 //! `rules` find the two rows that every call needs: its realm and the access rules. `keys` unwraps
@@ -6,7 +6,7 @@
 //! responses. `lookup_cache` caches session lookups. `floor` keeps a cluster of an old release from
 //! serving.
 //!
-//! Nothing here changes a row; that takes the `Writer` of `holdfast-node-write`.
+//! Only `write` changes rows. No other module depends on it.
 #![forbid(unsafe_code)]
 
 pub mod bootstrap_id;
@@ -25,6 +25,7 @@ pub mod realms;
 pub mod rows;
 pub mod rules;
 mod time;
+pub mod write;
 
 use std::any::Any;
 use std::fmt::Display;

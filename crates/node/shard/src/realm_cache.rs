@@ -64,7 +64,7 @@ impl RealmCache {
     }
 
     /// The flag that is set once the realm is known to have had an account.
-    pub fn has_had_accounts_flag(&self, number: RealmNumber) -> Arc<AtomicBool> {
+    pub(crate) fn has_had_accounts_flag(&self, number: RealmNumber) -> Arc<AtomicBool> {
         let known = self.read.lock();
         known
             .get(&number)

@@ -21,7 +21,7 @@ pub fn is_bootstrapped(shard: &Shard, view: &dyn View) -> Result<bool, Failure> 
 }
 
 /// The failure of a request that arrives before the cluster [`is_bootstrapped`].
-pub fn not_bootstrapped() -> Failure {
+pub(crate) fn not_bootstrapped() -> Failure {
     Failure::new(Reason::NodeNotServing, "the cluster is being set up; try again")
 }
 

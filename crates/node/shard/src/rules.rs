@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 
 use holdfast_accounts::Versioned;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_transport as transport;
+use holdfast_node_base::transport;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_types::{AccessRules, Caller, RealmId, Role};

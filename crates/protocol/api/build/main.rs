@@ -49,43 +49,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .bytes(["."])
         .emit_rerun_if_changed(false)
         .compile_protos_with_config(config, &all, &[root])?;
-    let public = out.join("holdfast.v1.rs");
-    limit_items(&public)?;
-    let server = encoded_server(&std::fs::read_to_string(public)?)?;
-    Ok(std::fs::write(out.join("encoded_server.rs"), server)?)
-}
-
-/// A copy of AccountService's server whose gets answer with the type of `src/encoded.rs`. The
-/// original stays, because programs may implement it.
-fn encoded_server(generated: &str) -> Result<String, Box<dyn Error>> {
-    let missing = "the generated code no longer has the module `account_service_server`";
-    let begin = generated
-        .find("pub mod account_service_server {")
-        .ok_or(missing)?;
-    let (server, _) = generated[begin..].split_once("\n}\n").ok_or(missing)?;
-    let mut server = format!("{server}\n}}\n").replace("super::", "crate::v1::");
-    for response in [
-        "crate::v1::GetAccountResponse",
-        "crate::v1::BatchGetAccountsResponse",
-    ] {
-        server = server.replace(response, &format!("super::Encoded<{response}>"));
-    }
-    Ok(server)
-}
-
-/// Makes the public servers count the items of a request before they decode it. This edits the
-/// generated code, because madsim's generator has no option for the codec.
-fn limit_items(generated: &Path) -> Result<(), Box<dyn Error>> {
-    const PLAIN_CODEC: &str = "tonic::server::Grpc::new(codec)";
-    const LIMITED_CODEC: &str = "tonic::server::Grpc::new(crate::item_limits::Limited(codec))";
-    let code = std::fs::read_to_string(generated)?;
-    if !code.contains(PLAIN_CODEC) {
-        return Err(format!("the generated servers no longer contain `{PLAIN_CODEC}`").into());
-    }
-    Ok(std::fs::write(
-        generated,
-        code.replace(PLAIN_CODEC, LIMITED_CODEC),
-    )?)
+    Ok(())
 }
 
 /// The .proto files of a directory, sorted. Cargo reruns this script when one of them changes.

@@ -13,24 +13,18 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
     let services: Vec<_> = api.services().collect();
     let methods = services.iter().flat_map(|service| service.methods());
     let (mut code, mut all, mut unary) = (String::new(), String::new(), String::new());
-    let mut batchable = String::new();
+    let (mut requests, mut by_name) = (String::new(), String::new());
     for (number, method) in methods.enumerate() {
         let wrong = |why| format!("{}: {why}; see method_rules.proto", method.full_name());
         let rules = RuleOptions::of(method.options(), "method_rules", api).map_err(wrong)?;
         code += &method_constant(&method, &rules, number).map_err(wrong)?;
         code += &rpc_impl(&method);
-        let _ = write!(all, "&{}, ", method.name().to_shouty_snake_case());
+        let constant = method.name().to_shouty_snake_case();
+        let _ = write!(all, "&{constant}, ");
+        let _ = write!(requests, "{} ", method.input().name());
+        let _ = writeln!(by_name, "{:?} => Some(&{constant}),", path(&method));
         if !is_stream(&method) {
             unary += &macro_row(&method, &rules.variant_name("route").map_err(wrong)?);
-        }
-        if rules.is_batchable() {
-            let (service, name) = (method.parent_service(), method.name().to_snake_case());
-            let (module, service) = (service.name().to_snake_case(), service.name());
-            let _ = writeln!(
-                batchable,
-                "$each! {{ {module}_server::{service}::{name}({}) }}",
-                method.input().name()
-            );
         }
     }
     Ok(format!(
@@ -42,10 +36,16 @@ pub(crate) fn generate(api: &DescriptorPool) -> Result<String, String> {
         #[macro_export]
         macro_rules! for_each_unary_method {{ ($each:ident) => {{ {unary} }}; }}
 
-        /// Calls a macro once for each method that a batch can carry, with the path of its handler:
-        /// `account_service_server::AccountService::get_account(GetAccountRequest)`.
+        /// Calls a macro with the names of the requests of all methods, in the order of
+        /// [`ALL`](crate::methods::ALL).
         #[macro_export]
-        macro_rules! for_each_batchable_method {{ ($each:ident) => {{ {batchable} }}; }}\n"
+        macro_rules! with_all_requests {{ ($all:ident) => {{ $all! {{ {requests} }} }}; }}
+
+        /// The method with this [`Method::name`].
+        #[allow(clippy::too_many_lines)]
+        pub fn named(name: &str) -> Option<&'static Method> {{
+            match name {{ {by_name} _ => None }}
+        }}\n"
     ))
 }
 
@@ -74,7 +74,7 @@ fn method_constant(method: &MethodDescriptor, rules: &RuleOptions, number: usize
             deadline: Duration::from_secs({deadline}), deadline_max: Duration::from_secs({deadline_max}),
             callers: Callers::{callers}, audit: Audit::{audit}, is_batchable: {is_batchable},
         }};\n",
-        path = format_args!("{}/{}", service.full_name(), method.name()),
+        path = path(method),
         constant = method.name().to_shouty_snake_case(),
         is_stream = is_stream(method),
     ))
@@ -179,6 +179,10 @@ fn macro_row(method: &MethodDescriptor, route: &str) -> String {
         service = service.name(),
         comment = comment.map_or("", |place| place.leading_comments()),
     )
+}
+
+fn path(method: &MethodDescriptor) -> String {
+    format!("{}/{}", method.parent_service().full_name(), method.name())
 }
 
 fn is_stream(method: &MethodDescriptor) -> bool {

@@ -6,12 +6,10 @@
 
 use std::fmt;
 
-use bytes::Buf;
+use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-use prost::{DecodeError, Message, Name};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
 use tonic::Status;
-use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
 
 use crate::descriptors::API_DESCRIPTOR_POOL;
 
@@ -26,53 +24,16 @@ const NESTED_ITEMS_MAX: usize = 200_000;
 /// The size of an empty item: its tag and its length.
 const ITEM_BYTES_MIN: usize = 2;
 
-/// A codec or decoder that refuses requests with too many list items. `build/main.rs` wraps the
-/// codec of every public method in it.
-pub(crate) struct Limited<T>(pub(crate) T);
-
-impl<C: Codec<Decode: Name + Default>> Codec for Limited<C> {
-    type Encode = C::Encode;
-    type Decode = C::Decode;
-    type Encoder = C::Encoder;
-    type Decoder = Limited<C::Decoder>;
-
-    fn encoder(&mut self) -> Self::Encoder {
-        self.0.encoder()
-    }
-
-    fn decoder(&mut self) -> Self::Decoder {
-        Limited(self.0.decoder())
-    }
+/// Refuses an encoded request with too many items. `full_name` gives the name of its type.
+pub(crate) fn check_request(full_name: fn() -> String, bytes: &[u8]) -> Result<(), Status> {
+    check_item_counts(full_name, bytes).map_err(|why| Status::invalid_argument(why.to_string()))
 }
 
-impl<D: Decoder<Item: Name + Default, Error = Status>> Decoder for Limited<D> {
-    type Item = D::Item;
-    type Error = Status;
-
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<D::Item>, Status> {
-        // This copies nothing, and prost reads `Bytes` faster than tonic's buffer.
-        let bytes = message.copy_to_bytes(message.remaining());
-        check_request::<D::Item>(&bytes)?;
-        // Use the same status code as tonic's own decoder.
-        let decoded = D::Item::decode(bytes).map_err(|error| Status::internal(error.to_string()));
-        decoded.map(Some)
-    }
-
-    fn buffer_settings(&self) -> BufferSettings {
-        self.0.buffer_settings()
-    }
-}
-
-/// Refuses an encoded request with too many items.
-pub(crate) fn check_request<M: Name>(bytes: &[u8]) -> Result<(), Status> {
-    check_item_counts::<M>(bytes).map_err(|why| Status::invalid_argument(why.to_string()))
-}
-
-fn check_item_counts<M: Name>(bytes: &[u8]) -> Result<(), DecodeFailure> {
+fn check_item_counts(full_name: fn() -> String, bytes: &[u8]) -> Result<(), DecodeFailure> {
     if bytes.len() <= TOP_LEVEL_ITEMS_MAX * ITEM_BYTES_MIN {
         return Ok(());
     }
-    let request = API_DESCRIPTOR_POOL.get_message_by_name(&M::full_name());
+    let request = API_DESCRIPTOR_POOL.get_message_by_name(&full_name());
     let request = request.expect("the requests of public methods are in the public descriptors");
     ItemCounts::default().add_message(&request, bytes, false)
 }
@@ -183,13 +144,14 @@ impl fmt::Display for DecodeFailure {
 #[cfg(test)]
 mod tests {
     use holdfast_wire::status::Problem;
+    use prost::{Message, Name};
 
     use super::*;
     use crate::v1;
 
     /// The message that a caller gets, if the request is refused.
     fn refusal_text<M: Name>(bytes: &[u8]) -> Option<String> {
-        let why = check_item_counts::<M>(bytes).err()?;
+        let why = check_item_counts(M::full_name, bytes).err()?;
         Some(Problem::from_transport(&Status::invalid_argument(why.to_string())).message)
     }
 

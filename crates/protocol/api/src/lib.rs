@@ -9,27 +9,17 @@
 #![forbid(unsafe_code)]
 
 mod descriptors;
-#[doc(hidden)]
-pub mod encoded;
 pub mod errors;
 mod generated;
 #[cfg(not(madsim))]
 mod item_limits;
 pub mod methods;
-#[cfg(not(madsim))]
-mod real_server;
 mod secrets;
-#[cfg(madsim)]
-mod simulated_server;
 #[cfg(test)]
 mod tests;
 
 pub use descriptors::{API_DESCRIPTOR_POOL, FILE_DESCRIPTOR_SET};
 pub use generated::holdfast::{internal::v1 as internal, v1};
-#[cfg(not(madsim))]
-use real_server as server;
-#[cfg(madsim)]
-use simulated_server as server;
 
 /// The maximum number of items in one batch.
 pub const BATCH_ITEMS_MAX: usize = 100;
@@ -45,9 +35,9 @@ pub const TOKEN_KEY: &str = "holdfast-authorization";
 /// Maximum size of a bearer token. All headers of a call in HTTP/2 may have 16 KiB together.
 pub const TOKEN_BYTES_MAX: usize = 12 << 10;
 
-/// Decodes the request of a call in a batch, with the limits and the errors of a single call.
+/// Decodes the request of a public method. Refuses one that has far too many items in its lists.
 pub fn decode_request<M: prost::Name + Default>(bytes: bytes::Bytes) -> Result<M, tonic::Status> {
     #[cfg(not(madsim))]
-    item_limits::check_request::<M>(&bytes)?;
+    item_limits::check_request(M::full_name, &bytes)?;
     M::decode(bytes).map_err(|error| tonic::Status::invalid_argument(error.to_string()))
 }

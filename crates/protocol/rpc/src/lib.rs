@@ -15,9 +15,6 @@ pub mod write_coalescing;
 
 #[cfg(not(madsim))]
 pub use connector::connect_lazy;
-// The module's name in release 0.1.0.
-#[cfg(not(madsim))]
-pub use write_coalescing as gathered;
 
 /// Whether a call certainly did not arrive, because the other machine refused the connection.
 pub fn was_refused(status: &Status) -> bool {

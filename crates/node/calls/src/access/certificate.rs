@@ -5,8 +5,8 @@
 //! client, which a failed handshake cannot.
 
 use holdfast_node_base::failure::Failure;
+use holdfast_node_base::transport::PeerCertificate;
 use holdfast_node_shard::{Shard, rules};
-use holdfast_node_transport::PeerCertificate;
 use holdfast_types::Millis;
 use holdfast_wire::convert::access::CALLER_BYTES_MAX;
 use holdfast_wire::convert::time;

@@ -20,8 +20,8 @@ mod responses;
 use std::time::Duration;
 
 use holdfast_api::methods::Method;
+use holdfast_node_base::config::Config;
 use holdfast_node_base::failure::Failure;
-use holdfast_node_config::Config;
 use holdfast_node_shard::rules;
 use holdfast_types::Role::{self, Application, Login, Operator, Pipeline, Reader};
 use holdfast_types::{OTHER_CALLERS, is_verified_name};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::engine::View;
 use holdfast_storage::schema;
 use holdfast_types::{AuditKind, AuditPosition, Millis};

@@ -8,7 +8,7 @@ use holdfast_backup::{BackupError, Keys, LogArchive, LogContent, LogFile, Place,
 use holdfast_consensus::{AppliedLog, GroupStatus, LogPart, MemberRole};
 use holdfast_markers::{crash_point, unlucky};
 use holdfast_node_base::budget::Priority;
-use holdfast_node_config::BackupSection;
+use holdfast_node_base::config::BackupSection;
 use holdfast_storage::schema::ledger;
 use holdfast_types::NodeId;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ const READ_BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 const LEDGER_CREATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Archives the log when it is this node's turn.
-pub async fn archive_log(backups: Arc<Backups>) {
+pub(crate) async fn archive_log(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };

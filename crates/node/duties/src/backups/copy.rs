@@ -15,7 +15,7 @@ use holdfast_backup::{
 use holdfast_consensus::StateExport;
 use holdfast_markers::{reached, unlucky};
 use holdfast_node_base::budget::{Priority, yield_cpu};
-use holdfast_node_config::BackupSection;
+use holdfast_node_base::config::BackupSection;
 use holdfast_node_shard::{SHARD, size_of};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::kept::KEPT_VIEW_IDLE_MAX;

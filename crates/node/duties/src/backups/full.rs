@@ -6,9 +6,9 @@ use std::time::Duration;
 use holdfast_backup::{Deletion, Key, Manifest, Place, RetryPolicy, ShardCopy, delete_expired};
 use holdfast_markers::reached;
 use holdfast_node_base::budget::Priority;
+use holdfast_node_base::config::BackupSection;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::{Calls, router};
-use holdfast_node_config::BackupSection;
 use holdfast_storage::schema::ledger;
 use holdfast_wire::convert::time;
 use holdfast_wire::internal::BackupStep;
@@ -39,7 +39,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(60);
 const BACKUP_RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Makes a full backup whenever one is due, while this node archives the log.
-pub async fn make_full_backups(backups: Arc<Backups>) {
+pub(crate) async fn make_full_backups(backups: Arc<Backups>) {
     let Some(section) = &backups.node.config.backup else {
         return;
     };

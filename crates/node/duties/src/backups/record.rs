@@ -9,7 +9,7 @@ use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::{Call, internal_context};
 use holdfast_node_calls::router::ExecuteOnLeader;
-use holdfast_node_write::change::{ReadFreshness, WriteDecision};
+use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
 use holdfast_storage::schema::backup::{self as row, Backup};
 use holdfast_types::{FieldViolation, Rejection};
 use holdfast_wire::convert::{members, time};
@@ -89,7 +89,7 @@ impl ExecuteOnLeader<Backups> for BackupStep {
 }
 
 /// A backup as the API describes it.
-pub fn backup_message(backup: Backup) -> v1::Backup {
+pub(crate) fn backup_message(backup: Backup) -> v1::Backup {
     v1::Backup {
         name: backup.name,
         state_time: Some(time::timestamp(backup.state_time)),

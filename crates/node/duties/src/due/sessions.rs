@@ -10,7 +10,7 @@ use holdfast_node_base::budget;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
-use holdfast_node_write as write;
+use holdfast_node_shard::write;
 use holdfast_storage::schema::session::{DueSession, session_deadlines_due_at};
 use holdfast_wire::status::Reason;
 use tokio::time::Instant;
@@ -23,7 +23,7 @@ use crate::{PROPOSAL_TIMEOUT, item_cleanup};
 /// Handles each session whose stored deadline has passed: deletes it, or moves the deadline if the
 /// session was extended. Sessions that become due during this call wait for the next one, so that a
 /// busy realm does not starve the others.
-pub async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> {
+pub(crate) async fn expire_sessions(calls: &Calls, task: &Task) -> Result<(), Failure> {
     let mut pace = CleanupPacer::new(calls.writer.items_written());
     let (began, mut until, mut after) = (Instant::now(), None, None);
     loop {

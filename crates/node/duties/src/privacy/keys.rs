@@ -10,8 +10,8 @@ use holdfast_keys::DataKey;
 use holdfast_machine::Mutation;
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
+use holdfast_node_shard::write::{Writer, proposal};
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::{Writer, proposal};
 use holdfast_storage::schema::keys::{self, Keys, RECEIPT_KEY_ID, WrappedKey};
 use holdfast_storage::schema::{Record, ledger, realm, visit};
 use holdfast_types::Erasure;
@@ -147,7 +147,7 @@ pub(super) async fn store_keys(writer: &Writer, stored: &Record<Keys>, term: u64
 
 /// The leader's background task: creates a cluster's first keys, activates proposed keys, and
 /// transfers leadership if this node cannot unwrap them.
-pub async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
+pub(crate) async fn advance_rotation(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let shard = &privacy.shard;
     let (term, mut stored) = (proposal::leader_term(shard)?, shard.read_applied(keys::read)?);
     if stored.value.giving_up {

@@ -8,8 +8,8 @@ use holdfast_backup::{
     BackupError, Keys, Ledger, LedgerCopier, OldestBackupData, Place, RelatedLedgerCursors,
 };
 use holdfast_markers::{crash_point, reached};
+use holdfast_node_shard::write::proposal;
 use holdfast_node_shard::{Shard, realms};
-use holdfast_node_write::proposal;
 use holdfast_storage::engine::View;
 use holdfast_storage::schema::ledger::{self, Order, Stages};
 use holdfast_storage::schema::realm;
@@ -28,7 +28,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const LEDGER_INTERVALS_PER_BACKUP_CHECK: u32 = 20;
 
 /// Copies the ledger periodically while this node leads, if a backup location is configured for it.
-pub async fn copy_periodically(privacy: Arc<Privacy>) {
+pub(crate) async fn copy_periodically(privacy: Arc<Privacy>) {
     let config = &privacy.shard.node.config;
     let Some(name) = config.ledger_place() else { return };
     let interval = config.ledger_interval();

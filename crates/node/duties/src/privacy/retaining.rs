@@ -65,7 +65,7 @@ pub fn find_expired_accounts(
 }
 
 /// Applies the retention rules of all realms.
-pub async fn apply_rules(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn apply_rules(task: &Task) -> Result<(), Failure> {
     for realm in all_realms(&task.shard)?
         .into_iter()
         .filter(|realm| has_retention_rules(&realm.value))

@@ -21,7 +21,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(3);
 const RENEWAL_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Unwraps new data keys as they are applied, as long as the node runs.
-pub async fn unwrap_keys(shard: Arc<Shard>) {
+pub(crate) async fn unwrap_keys(shard: Arc<Shard>) {
     let mut checked = Instant::now();
     while let (applied, Ok(stored)) = (shard.group.applied_index(), shard.read_applied(keys::read)) {
         shard.keys.unwrap_stored(&stored.value).await;
@@ -50,7 +50,7 @@ pub async fn unwrap_keys(shard: Arc<Shard>) {
 
 /// Renews this node's tokens for the key services (Vault transit) that hold its root keys. Returns
 /// at once if there are none.
-pub async fn renew_tokens(shard: Arc<Shard>) {
+pub(crate) async fn renew_tokens(shard: Arc<Shard>) {
     let Ok(root) = shard.keys.root() else { return };
     let mut logged = Vec::new();
     loop {

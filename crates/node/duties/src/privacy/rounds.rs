@@ -7,7 +7,7 @@
 
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::failure::Failure;
-use holdfast_node_write::proposal;
+use holdfast_node_shard::write::proposal;
 use holdfast_storage::schema;
 use holdfast_storage::schema::ledger::{self, Order};
 use holdfast_storage::schema::redaction::{self, Progress};
@@ -23,7 +23,7 @@ const REMEMBERED_COMPACTIONS_MAX: usize = 400;
 
 /// If an erasure compaction is due, removes what is left of the erased data from the state, and
 /// then tells the members to run that compaction.
-pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
+pub(crate) async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> Result<(), Failure> {
     let (shard, stages) = (&privacy.shard, privacy.stages()?);
     let number = shard.read_applied(ledger::last)?;
     let ordered = stages.order().number;
@@ -90,7 +90,7 @@ pub async fn order_erasure_compaction_if_due(privacy: &Privacy, task: &Task) -> 
 
 /// Marks erasures as clean (gone from all data files) once all members have finished their erasure
 /// compaction.
-pub async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
+pub(crate) async fn mark_compacted_erasures(privacy: &Privacy) -> Result<(), Failure> {
     let stages = privacy.stages()?;
     let ordered = stages.order().number;
     if ordered <= stages.clean {

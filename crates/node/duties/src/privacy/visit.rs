@@ -9,7 +9,7 @@ use holdfast_storage::schema::{self, realm};
 use crate::runner::{ScanStep, Task};
 
 /// Runs the scan until there is nothing left to do.
-pub async fn scan_rows(task: &Task) -> Result<(), Failure> {
+pub(crate) async fn scan_rows(task: &Task) -> Result<(), Failure> {
     if task
         .shard
         .read_applied(|view| realm::read(view, realms::DEFAULT))?

@@ -3,26 +3,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use holdfast_api::encoded::account_service_server::AccountServiceServer;
+use holdfast_api::methods::Port;
+use holdfast_node_base::config::Config;
 use holdfast_node_base::lifecycle::Phase;
-use holdfast_node_config::Config;
-use holdfast_node_observe::Observer;
-use holdfast_node_observe::health::NodeProbe;
-use holdfast_node_services::Service;
-use holdfast_node_transport::{self as transport, Health, Listener, Tls, TransportError};
+use holdfast_node_base::transport::{self, Health, Listener, Tls, TransportError};
+use holdfast_node_duties::observe::Observer;
+use holdfast_node_duties::observe::health::NodeProbe;
+use holdfast_node_services::{Service, routes};
 use holdfast_wire::internal::forward_service_server::ForwardServiceServer;
-use holdfast_wire::v1::access_service_server::AccessServiceServer;
-use holdfast_wire::v1::batch_service_server::BatchServiceServer;
-use holdfast_wire::v1::change_service_server::ChangeServiceServer;
-use holdfast_wire::v1::cluster_service_server::ClusterServiceServer;
-use holdfast_wire::v1::credential_service_server::CredentialServiceServer;
-use holdfast_wire::v1::identifier_service_server::IdentifierServiceServer;
-use holdfast_wire::v1::item_service_server::ItemServiceServer;
-use holdfast_wire::v1::lifecycle_service_server::LifecycleServiceServer;
-use holdfast_wire::v1::node_service_server::NodeServiceServer;
-use holdfast_wire::v1::privacy_admin_service_server::PrivacyAdminServiceServer;
-use holdfast_wire::v1::privacy_service_server::PrivacyServiceServer;
-use holdfast_wire::v1::realm_service_server::RealmServiceServer;
 use tokio::task::JoinHandle;
 
 /// The addresses that a node listens on.
@@ -73,32 +61,16 @@ pub(super) fn serve(observer: &Arc<Observer>, listeners: Listeners, health: &Hea
     let bytes = observer.node.config.limits.max_message_bytes;
     let tls = observer.node.tls.as_ref();
     let service = Service::new(observer);
-    macro_rules! public {
-        ($server:ident) => {
-            $server::new(service.clone())
-                .max_decoding_message_size(bytes)
-                .max_encoding_message_size(usize::MAX)
-        };
-    }
     // A forwarded request contains a client's request and a header, so it may be larger.
     let forward = ForwardServiceServer::new(service.clone()).max_decoding_message_size(bytes + 64 * 1024);
 
-    let client = transport::with_max_connection_age(transport::public_server(bytes))
-        .add_service(public!(AccountServiceServer))
-        .add_service(public!(BatchServiceServer))
-        .add_service(public!(ChangeServiceServer))
-        .add_service(public!(CredentialServiceServer))
-        .add_service(public!(IdentifierServiceServer))
-        .add_service(public!(ItemServiceServer))
-        .add_service(public!(LifecycleServiceServer))
-        .add_service(public!(NodeServiceServer))
-        .add_service(public!(PrivacyServiceServer));
+    let client = transport::with_max_connection_age(transport::public_server(bytes)).add_routes(routes(
+        &service,
+        Port::Client,
+        bytes,
+    ));
     let client = transport::with_health_and_reflection(client, health);
-    let admin = transport::public_server(bytes)
-        .add_service(public!(AccessServiceServer))
-        .add_service(public!(ClusterServiceServer))
-        .add_service(public!(PrivacyAdminServiceServer))
-        .add_service(public!(RealmServiceServer));
+    let admin = transport::public_server(bytes).add_routes(routes(&service, Port::Admin, bytes));
     let admin = transport::with_health_and_reflection(admin, health);
     let peer = transport::peer_server()
         .add_service(transport::require_peer_certificate(

@@ -4,6 +4,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use holdfast_api::decode_request;
 use holdfast_markers::{planted, reached};
 use holdfast_node_base::trace::TraceContext;
 use holdfast_node_shard::reads;
@@ -11,8 +12,8 @@ use holdfast_types::RealmId;
 use holdfast_wire::v1;
 use tonic::{Response, Status};
 
-use super::{Batch, QueuedCall, RunningCalls, needs_barrier};
-use crate::call_group::CallGroup;
+use super::{Batch, QueuedCall, RunningCalls};
+use crate::call_group::{CallGroup, needs_barrier};
 use crate::point_reads::{self, PointRead, ReadyResponse};
 
 /// A group of calls uses the earliest of their deadlines. This may shorten a call's timeout by at
@@ -40,7 +41,7 @@ struct PointReadGroup<M> {
 }
 
 /// Groups and starts these calls of one method.
-pub(super) fn start_point_read_groups<'b, M: PointRead + prost::Name>(
+pub(crate) fn start_point_read_groups<'b, M: PointRead + prost::Name>(
     batch: &'b Batch,
     calls: Vec<QueuedCall>,
     running: &RunningCalls<'b>,
@@ -49,7 +50,8 @@ pub(super) fn start_point_read_groups<'b, M: PointRead + prost::Name>(
     // Most batches have one group, which then needs no reallocation.
     let mut capacity = calls.len();
     for call in calls {
-        let Some(mut message) = batch.decode::<M>(call.index, call.request) else {
+        let Some(mut message) = batch.unless_undecodable(call.index, decode_request::<M>(call.request))
+        else {
             continue;
         };
         let common = GroupKey {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_node_base::transport::{MemoryCharge, ResponseBacklog};
 use holdfast_node_calls::telemetry::STALENESS_HEADER;
 use holdfast_node_shard::Shard;
-use holdfast_node_transport::{MemoryCharge, ResponseBacklog};
 use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use holdfast_wire::v1;
 use parking_lot::Mutex;

@@ -4,7 +4,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use holdfast_api::encoded::Encoded;
 use holdfast_api::methods::Rpc;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
@@ -22,6 +21,7 @@ use holdfast_wire::convert::time::timestamp;
 use holdfast_wire::status::{Problem, Reason};
 use prost::Message;
 
+use crate::encoded::Encoded;
 use crate::leader_reads::Read;
 
 /// The request of a point read.
@@ -90,7 +90,7 @@ impl<R> From<Encoded<R>> for ReadyResponse<R> {
 impl<R: Message + Default> ReadyResponse<R> {
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
-            ReadyResponse::Built(response) => response.encode_to_vec().into(),
+            ReadyResponse::Built(response) => response.to_bytes(),
             ReadyResponse::Bytes(bytes) => bytes,
         }
     }

@@ -60,6 +60,14 @@ impl Server {
         }
     }
 
+    /// A server with these services. More can be added.
+    pub fn add_routes(&mut self, routes: Routes) -> Router {
+        Router {
+            server: self.clone(),
+            routes,
+        }
+    }
+
     /// A server with this service. More can be added.
     pub fn add_service<S>(&mut self, service: S) -> Router
     where
@@ -68,18 +76,29 @@ impl Server {
             + Send
             + 'static,
     {
-        let router = Router {
-            server: self.clone(),
-            services: BTreeMap::new(),
-        };
-        router.add_service(service)
+        self.add_routes(Routes::default()).add_service(service)
+    }
+}
+
+/// The handlers of services, by their names.
+#[derive(Default)]
+pub struct Routes(BTreeMap<&'static str, Handler>);
+
+impl Routes {
+    /// Adds the handler of all calls of the service with this name.
+    pub fn add(
+        &mut self,
+        name: &'static str,
+        handler: impl FnMut(RoutedCall) -> CallFuture + Send + 'static,
+    ) {
+        self.0.insert(name, Arc::new(parking_lot::Mutex::new(handler)));
     }
 }
 
 /// A server with its services.
 pub struct Router {
     server: Server,
-    services: BTreeMap<&'static str, Handler>,
+    routes: Routes,
 }
 
 impl Router {
@@ -92,8 +111,7 @@ impl Router {
             + Send
             + 'static,
     {
-        let handler = Arc::new(parking_lot::Mutex::new(move |asking| service.call(asking)));
-        self.services.insert(S::NAME, handler);
+        self.routes.add(S::NAME, move |asking| service.call(asking));
         self
     }
 
@@ -117,7 +135,7 @@ impl Router {
         let mut accepted = network::listen(address, madsim::plugin::node());
         let serving = Arc::new(RunningServer {
             address,
-            services: self.services,
+            services: self.routes.0,
             under_way: AtomicUsize::new(0),
             fewer: Notify::new(),
         });
