@@ -105,74 +105,78 @@ struct Inner {
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
+// An `async fn` is compiled again in each crate that polls it. So the methods that reach deep into
+// Raft return boxed futures, unless each request calls them.
 impl Group {
     /// Checks the directory's identity, completes an interrupted snapshot install, and starts this
     /// node's part in the group. It does not wait for a leader.
     ///
     /// `writer` is the node's log writer. It must write to this `engine` and report failures to
     /// this `fatal`.
-    pub async fn start(
+    pub fn start(
         config: ConsensusConfig,
         engine: Arc<dyn Engine>,
         writer: LogWriter,
         fatal: FatalSink,
-    ) -> Result<Group, StartError> {
-        let config = Arc::new(config);
-        let stored = StoredGroup::open(&config, &engine, &writer, &fatal).await?;
-        let cleaning = Arc::new(ErasureState::open(engine, config.shard)?);
-        let stands = !stored.applied.suspicion.is_disputed() || planted!("suspect-stands-for-election");
-        let raft_config = start::raft_config(&config, stands)?;
-        let (backoff_reset, members_back) = BackoffReset::new();
-        let peers = Arc::new(Peers::new(
-            config.clone(),
-            stored.applied.clone(),
-            stored.directories.clone(),
-            stored.rollback_guard,
-            backoff_reset,
-            fatal.clone(),
-        ));
-        // Boxed, because this future is large.
-        let raft = Box::pin(start::start_raft(
-            raft_config,
-            &peers,
-            &stored.log,
-            stored.machine,
-        ))
-        .await?;
+    ) -> BoxFuture<'static, Result<Group, StartError>> {
+        Box::pin(async move {
+            let config = Arc::new(config);
+            let stored = StoredGroup::open(&config, &engine, &writer, &fatal).await?;
+            let cleaning = Arc::new(ErasureState::open(engine, config.shard)?);
+            let stands = !stored.applied.suspicion.is_disputed() || planted!("suspect-stands-for-election");
+            let raft_config = start::raft_config(&config, stands)?;
+            let (backoff_reset, members_back) = BackoffReset::new();
+            let peers = Arc::new(Peers::new(
+                config.clone(),
+                stored.applied.clone(),
+                stored.directories.clone(),
+                stored.rollback_guard,
+                backoff_reset,
+                fatal.clone(),
+            ));
+            // Boxed, because this future is large.
+            let raft = Box::pin(start::start_raft(
+                raft_config,
+                &peers,
+                &stored.log,
+                stored.machine,
+            ))
+            .await?;
 
-        let (recovered_sender, recovered) = watch::channel(false);
-        let (stopping, stopping_receiver) = watch::channel(false);
-        let parts = GroupParts {
-            raft: raft.clone(),
-            log: stored.log.clone(),
-            peers: peers.clone(),
-            stopping: stopping_receiver,
-        };
-        let rounds = FollowerReadRounds::start(&parts);
-        let barrier = Barrier::start(&parts, &recovered);
-        let pulse = Arc::new(LeaderLiveness::default());
-        let peer_service = PeerService::new(parts, rounds, pulse.clone());
-        let mut inner = Inner {
-            config,
-            raft,
-            writer,
-            log: stored.log,
-            applied: stored.applied,
-            peers,
-            directories: stored.directories,
-            cleaning,
-            bootstrap: tokio::sync::Mutex::default(),
-            barrier,
-            peer_service,
-            leadership: Arc::new(watch::channel(Leadership::default()).0),
-            recovered,
-            stopping,
-            fatal,
-            tasks: Mutex::default(),
-        };
-        inner.tasks = Mutex::new(inner.start_tasks(stored.tail, recovered_sender, members_back, pulse));
-        Ok(Group {
-            inner: Arc::new(inner),
+            let (recovered_sender, recovered) = watch::channel(false);
+            let (stopping, stopping_receiver) = watch::channel(false);
+            let parts = GroupParts {
+                raft: raft.clone(),
+                log: stored.log.clone(),
+                peers: peers.clone(),
+                stopping: stopping_receiver,
+            };
+            let rounds = FollowerReadRounds::start(&parts);
+            let barrier = Barrier::start(&parts, &recovered);
+            let pulse = Arc::new(LeaderLiveness::default());
+            let peer_service = PeerService::new(parts, rounds, pulse.clone());
+            let mut inner = Inner {
+                config,
+                raft,
+                writer,
+                log: stored.log,
+                applied: stored.applied,
+                peers,
+                directories: stored.directories,
+                cleaning,
+                bootstrap: tokio::sync::Mutex::default(),
+                barrier,
+                peer_service,
+                leadership: Arc::new(watch::channel(Leadership::default()).0),
+                recovered,
+                stopping,
+                fatal,
+                tasks: Mutex::default(),
+            };
+            inner.tasks = Mutex::new(inner.start_tasks(stored.tail, recovered_sender, members_back, pulse));
+            Ok(Group {
+                inner: Arc::new(inner),
+            })
         })
     }
 
@@ -195,46 +199,50 @@ impl Group {
     /// The directories of the initial members, including this node's, are stored on this node and
     /// left out of the membership. The membership must be identical on all initial members, even if
     /// some of them do not know all directories.
-    pub async fn initialize(
+    pub fn initialize(
         &self,
         mut members: BTreeMap<NodeId, PeerAddresses>,
-    ) -> Result<(), InitializeError> {
-        let directories = members
-            .iter_mut()
-            .filter_map(|(id, member)| Some((*id, member.directory.take()?)))
-            .collect();
-        let _one_at_a_time = self.inner.bootstrap.lock().await;
-        if !self.inner.log.is_empty() || self.voted_term() > 0 {
-            reached!("start.others-founded-first");
-            return Err(InitializeError::AlreadyInitialized);
-        }
-        if let Err(error) = self.inner.directories.store_founders(directories).await {
-            let why = format!("storing the initial members' directory IDs failed: {error}");
-            self.inner.fatal.report(why.clone());
-            return Err(InitializeError::Stopped(why));
-        }
-        match self.inner.raft.initialize(members).await {
-            Ok(()) => Ok(()),
-            Err(RaftError::APIError(RaftInitializeError::NotAllowed(_))) => {
-                Err(InitializeError::AlreadyInitialized)
+    ) -> BoxFuture<'_, Result<(), InitializeError>> {
+        Box::pin(async move {
+            let directories = members
+                .iter_mut()
+                .filter_map(|(id, member)| Some((*id, member.directory.take()?)))
+                .collect();
+            let _one_at_a_time = self.inner.bootstrap.lock().await;
+            if !self.inner.log.is_empty() || self.voted_term() > 0 {
+                reached!("start.others-founded-first");
+                return Err(InitializeError::AlreadyInitialized);
             }
-            Err(RaftError::APIError(error)) => Err(InitializeError::Refused(error.to_string())),
-            Err(RaftError::Fatal(error)) => Err(InitializeError::Stopped(error.to_string())),
-        }
+            if let Err(error) = self.inner.directories.store_founders(directories).await {
+                let why = format!("storing the initial members' directory IDs failed: {error}");
+                self.inner.fatal.report(why.clone());
+                return Err(InitializeError::Stopped(why));
+            }
+            match self.inner.raft.initialize(members).await {
+                Ok(()) => Ok(()),
+                Err(RaftError::APIError(RaftInitializeError::NotAllowed(_))) => {
+                    Err(InitializeError::AlreadyInitialized)
+                }
+                Err(RaftError::APIError(error)) => Err(InitializeError::Refused(error.to_string())),
+                Err(RaftError::Fatal(error)) => Err(InitializeError::Stopped(error.to_string())),
+            }
+        })
     }
 
     /// Proposes a command that was evaluated in `term` (see [`ReadPoint::term`]) and waits until it
     /// is applied here.
-    pub async fn propose(
+    pub fn propose(
         &self,
         command: EncodedCommand,
         term: u64,
         deadline: Instant,
-    ) -> Result<Committed, ProposeError> {
-        let started = Instant::now();
-        let result = self.propose_inner(command, term, deadline).await;
-        record_proposal_metrics(started, &result);
-        result
+    ) -> BoxFuture<'_, Result<Committed, ProposeError>> {
+        Box::pin(async move {
+            let started = Instant::now();
+            let result = self.propose_inner(command, term, deadline).await;
+            record_proposal_metrics(started, &result);
+            result
+        })
     }
 
     async fn propose_inner(
@@ -539,46 +547,52 @@ impl Group {
     }
 
     /// Adds a member without a vote, and returns the new membership id. Works on the leader only.
-    pub async fn add_learner(
+    pub fn add_learner(
         &self,
         id: NodeId,
         addresses: PeerAddresses,
         expected_membership_id: Option<String>,
         deadline: Instant,
-    ) -> Result<String, MembershipError> {
-        self.begin_membership_change(expected_membership_id, deadline)?
-            .add_learner(id, addresses, None)
-            .await
+    ) -> BoxFuture<'_, Result<String, MembershipError>> {
+        Box::pin(async move {
+            self.begin_membership_change(expected_membership_id, deadline)?
+                .add_learner(id, addresses, None)
+                .await
+        })
     }
 
     /// Adds a member without a vote that will [`replace`](Self::replace) the member `replaced`, and
     /// returns the new membership id. Both may have the same addresses: messages name the node that
     /// they are for, so the new node refuses those for the old one. Works on the leader only.
-    pub async fn add_replacement(
+    pub fn add_replacement(
         &self,
         id: NodeId,
         addresses: PeerAddresses,
         replaced: NodeId,
         expected_membership_id: Option<String>,
         deadline: Instant,
-    ) -> Result<String, MembershipError> {
-        self.begin_membership_change(expected_membership_id, deadline)?
-            .add_learner(id, addresses, Some(replaced))
-            .await
+    ) -> BoxFuture<'_, Result<String, MembershipError>> {
+        Box::pin(async move {
+            self.begin_membership_change(expected_membership_id, deadline)?
+                .add_learner(id, addresses, Some(replaced))
+                .await
+        })
     }
 
     /// Changes the addresses of a member that keeps its data directory, and returns the new
     /// membership id. Works on the leader only.
-    pub async fn set_addresses(
+    pub fn set_addresses(
         &self,
         id: NodeId,
         addresses: PeerAddresses,
         expected_membership_id: Option<String>,
         deadline: Instant,
-    ) -> Result<String, MembershipError> {
-        self.begin_membership_change(expected_membership_id, deadline)?
-            .set_addresses(id, addresses)
-            .await
+    ) -> BoxFuture<'_, Result<String, MembershipError>> {
+        Box::pin(async move {
+            self.begin_membership_change(expected_membership_id, deadline)?
+                .set_addresses(id, addresses)
+                .await
+        })
     }
 
     /// Makes a learner a voter once it has caught up. Works on the leader only.
@@ -624,15 +638,17 @@ impl Group {
     /// Checks that a majority of the voters would answer if the node `leaves` were removed and the
     /// node `joins` became a voter. Every change of the voters begins with this check. This call
     /// only checks, and changes nothing. Works on the leader only.
-    pub async fn check_quorum(
+    pub fn check_quorum(
         &self,
         leaves: Option<NodeId>,
         joins: Option<NodeId>,
         deadline: Instant,
-    ) -> Result<(), MembershipError> {
-        self.begin_membership_change(None, deadline)?
-            .check_quorum(leaves, joins)
-            .await
+    ) -> BoxFuture<'_, Result<(), MembershipError>> {
+        Box::pin(async move {
+            self.begin_membership_change(None, deadline)?
+                .check_quorum(leaves, joins)
+                .await
+        })
     }
 
     fn begin_membership_change(
@@ -645,79 +661,87 @@ impl Group {
 
     /// Completes or reverts a change that is stuck in joint consensus if `ask` refers to it.
     /// Otherwise begins a new change of the voters.
-    async fn change_voters(
+    fn change_voters(
         &self,
         ask: VoterEdit,
         expected: Option<String>,
         deadline: Instant,
-    ) -> Result<String, MembershipError> {
-        let (raft, peers) = (&self.inner.raft, &self.inner.peers);
-        let ended =
-            members::resolve_stuck_joint_consensus(raft, peers, ask, expected.as_deref(), deadline).await;
-        if let Some(ended) = ended {
-            return ended;
-        }
-        let change = self.begin_membership_change(expected, deadline)?;
-        match ask {
-            VoterEdit::Promote(id) => change.promote(id).await,
-            VoterEdit::Replace { old, new } => change.replace(old, new).await,
-            VoterEdit::Remove(id) => change.remove(id).await,
-        }
+    ) -> BoxFuture<'_, Result<String, MembershipError>> {
+        Box::pin(async move {
+            let (raft, peers) = (&self.inner.raft, &self.inner.peers);
+            let ended =
+                members::resolve_stuck_joint_consensus(raft, peers, ask, expected.as_deref(), deadline).await;
+            if let Some(ended) = ended {
+                return ended;
+            }
+            let change = self.begin_membership_change(expected, deadline)?;
+            match ask {
+                VoterEdit::Promote(id) => change.promote(id).await,
+                VoterEdit::Replace { old, new } => change.replace(old, new).await,
+                VoterEdit::Remove(id) => change.remove(id).await,
+            }
+        })
     }
 
     /// Transfers leadership to `to`, or else to the voter with the longest log, and returns the new
     /// leader. A voter in `avoid` is chosen only if there is no other. If no suitable voter answers
     /// and has caught up, this node remains the leader. Works on the leader only.
-    pub async fn transfer_leadership(
-        &self,
+    pub fn transfer_leadership<'a>(
+        &'a self,
         to: Option<NodeId>,
-        avoid: &[NodeId],
+        avoid: &'a [NodeId],
         deadline: Instant,
-    ) -> Result<NodeId, MembershipError> {
-        let attempt_ttl = Duration::from_millis(self.inner.config.election_timeout_ms_max) * 2;
-        *self.inner.peers.transferring.lock() = trace::current_trace_parent();
-        let (raft, peers) = (&self.inner.raft, &self.inner.peers);
-        members::transfer_leadership(raft, peers, to, avoid, deadline, attempt_ttl).await
+    ) -> BoxFuture<'a, Result<NodeId, MembershipError>> {
+        Box::pin(async move {
+            let attempt_ttl = Duration::from_millis(self.inner.config.election_timeout_ms_max) * 2;
+            *self.inner.peers.transferring.lock() = trace::current_trace_parent();
+            let (raft, peers) = (&self.inner.raft, &self.inner.peers);
+            members::transfer_leadership(raft, peers, to, avoid, deadline, attempt_ttl).await
+        })
     }
 
     /// Flushes the state to disk, so that the entries that it includes may be purged from the log.
     /// Waits until everything applied at the time of this call is flushed. Returns the last log
     /// index that the flush covers.
-    pub async fn trigger_snapshot(&self, deadline: Instant) -> Result<u64, FlushError> {
-        let wanted = self.inner.applied.next_index().checked_sub(1);
-        let flushed = flushes::flush_up_to(&self.inner.raft, &self.inner.peers, wanted);
-        match timeout_at(deadline, self.inner.fatal.unless_failed(flushed)).await {
-            Ok(Some(result)) => result,
-            Ok(None) => Err(FlushError::Stopped {
-                why: "this node has failed".into(),
-            }),
-            Err(_) => {
-                reached!("snapshot.not-flushed-in-time");
-                Err(FlushError::Timeout {
-                    wanted: wanted.unwrap_or(0),
-                    flushed: self.inner.applied.last_flushed().map_or(0, |id| id.index),
-                })
+    pub fn trigger_snapshot(&self, deadline: Instant) -> BoxFuture<'_, Result<u64, FlushError>> {
+        Box::pin(async move {
+            let wanted = self.inner.applied.next_index().checked_sub(1);
+            let flushed = flushes::flush_up_to(&self.inner.raft, &self.inner.peers, wanted);
+            match timeout_at(deadline, self.inner.fatal.unless_failed(flushed)).await {
+                Ok(Some(result)) => result,
+                Ok(None) => Err(FlushError::Stopped {
+                    why: "this node has failed".into(),
+                }),
+                Err(_) => {
+                    reached!("snapshot.not-flushed-in-time");
+                    Err(FlushError::Timeout {
+                        wanted: wanted.unwrap_or(0),
+                        flushed: self.inner.applied.last_flushed().map_or(0, |id| id.index),
+                    })
+                }
             }
-        }
+        })
     }
 
     /// Stops this node's part in the group. Acknowledged entries are already synced; nothing else
     /// is guaranteed.
-    pub async fn shutdown(&self) {
-        self.inner.stopping.send_replace(true);
-        if let Err(error) = self.inner.raft.try_shutdown().await {
-            tracing::warn!(%error, "Raft did not stop cleanly");
-        }
-        let tasks = std::mem::take(&mut *self.inner.tasks.lock());
-        for task in tasks {
-            task.abort();
-        }
-        // After a fatal failure nothing may be written.
-        if self.inner.fatal.reason().is_none()
-            && let Err(error) = self.inner.peers.rollback_guard.store()
-        {
-            tracing::warn!(%error, "could not store how much of the log the members hold");
-        }
+    pub fn shutdown(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.inner.stopping.send_replace(true);
+            if let Err(error) = self.inner.raft.try_shutdown().await {
+                tracing::warn!(%error, "Raft did not stop cleanly");
+            }
+            let tasks = std::mem::take(&mut *self.inner.tasks.lock());
+            for task in tasks {
+                task.abort();
+            }
+            // After a fatal failure nothing may be written.
+            if self.inner.fatal.reason().is_none()
+                && let Err(error) = self.inner.peers.rollback_guard.store()
+            {
+                tracing::warn!(%error, "could not store how much of the log the members hold");
+            }
+        })
     }
 }
 

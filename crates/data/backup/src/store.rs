@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_types::Millis;
 use object_store::path::Path;
@@ -94,6 +95,7 @@ impl std::fmt::Debug for Store {
     }
 }
 
+// An `async fn` is compiled again in each crate that polls it, so the large ones are boxed.
 impl Store {
     /// Opens a bucket, or a folder that exists.
     pub(crate) fn open(place: &str, variables: &EnvironmentVariables) -> Result<Self, BackupError> {
@@ -139,16 +141,24 @@ impl Store {
 
     /// Gives this directory and its files the owner of the backup folder, as far as this user may.
     /// `with_mode` also adds the folder's read permissions, which may let every user read.
-    pub(crate) async fn copy_owner(&self, directory: &str, with_mode: bool) -> Result<(), BackupError> {
-        let shared = self.opened.medium.copy_owner(directory, with_mode).await;
-        shared.map_err(|source| self.request_error(&format!("let the nodes read {directory}"), source))
+    pub(crate) fn copy_owner<'a>(
+        &'a self,
+        directory: &'a str,
+        with_mode: bool,
+    ) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            let shared = self.opened.medium.copy_owner(directory, with_mode).await;
+            shared.map_err(|source| self.request_error(&format!("let the nodes read {directory}"), source))
+        })
     }
 
     /// Lists the top-level files and directories, without recursion.
-    pub(crate) async fn list_root(&self) -> Result<ListResult, BackupError> {
-        let root = &self.opened.root;
-        let list = |client: Client| async move { client.list_with_delimiter(Some(root)).await };
-        self.retry("list the backups", None, list).await
+    pub(crate) fn list_root(&self) -> BoxFuture<'_, Result<ListResult, BackupError>> {
+        Box::pin(async move {
+            let root = &self.opened.root;
+            let list = |client: Client| async move { client.list_with_delimiter(Some(root)).await };
+            self.retry("list the backups", None, list).await
+        })
     }
 
     /// Lists the files below a directory, in any order, and keeps what `pick` returns. With
@@ -182,15 +192,20 @@ impl Store {
 
     /// The path of any one file below a directory, relative to that directory. `None` if there is
     /// none.
-    pub(crate) async fn find_any_file(&self, directory: &str) -> Result<Option<String>, BackupError> {
-        let prefix = &self.directory(directory);
-        let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
-        let first = self.retry(&format!("list {directory}"), None, first).await?;
-        Ok(first.map(|file| {
-            let steps = file.location.prefix_match(prefix).into_iter().flatten();
-            let steps: Vec<String> = steps.map(|step| step.as_ref().to_owned()).collect();
-            steps.join("/")
-        }))
+    pub(crate) fn find_any_file<'a>(
+        &'a self,
+        directory: &'a str,
+    ) -> BoxFuture<'a, Result<Option<String>, BackupError>> {
+        Box::pin(async move {
+            let prefix = &self.directory(directory);
+            let first = |client: Client| async move { client.list(Some(prefix)).try_next().await };
+            let first = self.retry(&format!("list {directory}"), None, first).await?;
+            Ok(first.map(|file| {
+                let steps = file.location.prefix_match(prefix).into_iter().flatten();
+                let steps: Vec<String> = steps.map(|step| step.as_ref().to_owned()).collect();
+                steps.join("/")
+            }))
+        })
     }
 
     /// The content of a file, or its first `bytes_max` bytes. `None` if it does not exist.
@@ -206,51 +221,55 @@ impl Store {
 
     /// Like [`Store::read`], but also returns when the file was written, by the clock of the folder
     /// or bucket.
-    pub(crate) async fn read_with_write_time(
-        &self,
-        directory: &str,
-        file: &str,
+    pub(crate) fn read_with_write_time<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
         bytes_max: Option<u64>,
-    ) -> Result<Option<(Bytes, Millis)>, BackupError> {
-        let path = &self.path(directory, file);
-        let get = |client: Client| async move {
-            let options = GetOptions {
-                range: bytes_max.map(|end| (0..end).into()),
-                ..GetOptions::default()
-            };
-            match client.get_opts(path, options).await {
-                Ok(found) => {
-                    self.detect_bucket_versioning(found.meta.version.as_deref());
-                    let written = u64::try_from(found.meta.last_modified.timestamp_millis());
-                    Ok(Some((found.bytes().await?, Millis(written.unwrap_or(0)))))
+    ) -> BoxFuture<'a, Result<Option<(Bytes, Millis)>, BackupError>> {
+        Box::pin(async move {
+            let path = &self.path(directory, file);
+            let get = |client: Client| async move {
+                let options = GetOptions {
+                    range: bytes_max.map(|end| (0..end).into()),
+                    ..GetOptions::default()
+                };
+                match client.get_opts(path, options).await {
+                    Ok(found) => {
+                        self.detect_bucket_versioning(found.meta.version.as_deref());
+                        let written = u64::try_from(found.meta.last_modified.timestamp_millis());
+                        Ok(Some((found.bytes().await?, Millis(written.unwrap_or(0)))))
+                    }
+                    Err(Error::NotFound { .. }) => Ok(None),
+                    Err(error) => Err(error),
                 }
-                Err(Error::NotFound { .. }) => Ok(None),
-                Err(error) => Err(error),
-            }
-        };
-        self.retry(&format!("read {directory}/{file}"), None, get).await
+            };
+            self.retry(&format!("read {directory}/{file}"), None, get).await
+        })
     }
 
     /// Stores a file durably.
-    pub(crate) async fn write(
-        &self,
-        directory: &str,
-        file: &str,
+    pub(crate) fn write<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
         content: PutPayload,
-    ) -> Result<(), BackupError> {
-        match self
-            .put(directory, file, content.clone(), PutMode::Overwrite)
-            .await
-        {
-            // The file may be stored already: if the response to a write is lost, a bucket with a
-            // retention lock refuses the retry.
-            Err(error) if error.fault() == Some(Fault::Denied) => {
-                let stored = self.fail_fast().read(directory, file, None).await;
-                let is_there = stored.is_ok_and(|stored| stored == Some(content.into()));
-                if is_there { Ok(()) } else { Err(error) }
+    ) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            match self
+                .put(directory, file, content.clone(), PutMode::Overwrite)
+                .await
+            {
+                // The file may be stored already: if the response to a write is lost, a bucket with a
+                // retention lock refuses the retry.
+                Err(error) if error.fault() == Some(Fault::Denied) => {
+                    let stored = self.fail_fast().read(directory, file, None).await;
+                    let is_there = stored.is_ok_and(|stored| stored == Some(content.into()));
+                    if is_there { Ok(()) } else { Err(error) }
+                }
+                other => other.map(drop),
             }
-            other => other.map(drop),
-        }
+        })
     }
 
     /// Stores a file with a conditional write, only if it is absent. `false`: it exists already,
@@ -278,47 +297,55 @@ impl Store {
         }
     }
 
-    async fn put(
-        &self,
-        directory: &str,
-        file: &str,
+    fn put<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
         content: PutPayload,
         mode: PutMode,
-    ) -> Result<bool, BackupError> {
-        let (path, content, mode) = (&self.path(directory, file), &content, &mode);
-        let put = |client: Client| async move {
-            match client.put_opts(path, content.clone(), mode.clone().into()).await {
-                Ok(stored) => self.detect_bucket_versioning(stored.version.as_deref()),
-                Err(Error::AlreadyExists { .. }) if *mode == PutMode::Create => return Ok(false),
-                Err(error) => return Err(error),
-            }
-            Ok(true)
-        };
-        let lacks = Some(&self.learned.lacks_checksums);
-        self.retry(&format!("write {directory}/{file}"), lacks, put).await
+    ) -> BoxFuture<'a, Result<bool, BackupError>> {
+        Box::pin(async move {
+            let (path, content, mode) = (&self.path(directory, file), &content, &mode);
+            let put = |client: Client| async move {
+                match client.put_opts(path, content.clone(), mode.clone().into()).await {
+                    Ok(stored) => self.detect_bucket_versioning(stored.version.as_deref()),
+                    Err(Error::AlreadyExists { .. }) if *mode == PutMode::Create => return Ok(false),
+                    Err(error) => return Err(error),
+                }
+                Ok(true)
+            };
+            let lacks = Some(&self.learned.lacks_checksums);
+            self.retry(&format!("write {directory}/{file}"), lacks, put).await
+        })
     }
 
     /// Deletes those of the files that exist.
-    pub(crate) async fn delete(&self, directory: &str, files: &[String]) -> Result<(), BackupError> {
-        for files in files.chunks(DELETE_BATCH_MAX) {
-            let delete = |client: Client| async move {
-                let paths: Vec<_> = files.iter().map(|file| Ok(self.path(directory, file))).collect();
-                let mut results = client.delete_stream(stream::iter(paths).boxed());
-                while let Some(result) = results.next().await {
-                    match result {
-                        // If "not found" is the response to the whole bulk delete,
-                        // `Place::delete_files` notices that the files still exist.
-                        Ok(_) | Err(Error::NotFound { .. }) => {}
-                        Err(error) => return Err(error),
+    pub(crate) fn delete<'a>(
+        &'a self,
+        directory: &'a str,
+        files: &'a [String],
+    ) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            for files in files.chunks(DELETE_BATCH_MAX) {
+                let delete = |client: Client| async move {
+                    let paths: Vec<_> = files.iter().map(|file| Ok(self.path(directory, file))).collect();
+                    let mut results = client.delete_stream(stream::iter(paths).boxed());
+                    while let Some(result) = results.next().await {
+                        match result {
+                            // If "not found" is the response to the whole bulk delete,
+                            // `Place::delete_files` notices that the files still exist.
+                            Ok(_) | Err(Error::NotFound { .. }) => {}
+                            Err(error) => return Err(error),
+                        }
                     }
-                }
-                Ok(())
-            };
-            let lacks = Some(&self.learned.lacks_bulk_deletes);
-            self.retry(&format!("delete in {directory}"), lacks, delete)
-                .await?;
-        }
-        Ok(())
+                    Ok(())
+                };
+                let lacks = Some(&self.learned.lacks_bulk_deletes);
+                self.retry(&format!("delete in {directory}"), lacks, delete)
+                    .await?;
+            }
+            Ok(())
+        })
     }
 
     /// Deletes the partial files of writers that were killed at least `age` ago. Only folders have

@@ -19,6 +19,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use holdfast_markers::sizes::STEP_ACCOUNTS;
 use parking_lot::Mutex;
 
@@ -152,7 +153,12 @@ impl Budget {
             budget.threads.run(priority, state, compute).await
         };
         let (task, result) = step.remote_handle();
-        tokio::spawn(task);
+        spawn_boxed(Box::pin(task));
         result.await
     }
+}
+
+/// tokio's code for a task is compiled again for each type of future, so all steps share one type.
+fn spawn_boxed(task: BoxFuture<'static, ()>) {
+    tokio::spawn(task);
 }

@@ -8,6 +8,7 @@
 //! ```
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt};
 use holdfast_types::Millis;
 use object_store::ObjectMeta;
@@ -34,32 +35,34 @@ fn version_number(file: &ObjectMeta) -> Option<u64> {
 
 impl Store {
     /// Overwrites a file, or adds a version of it if the bucket forbids overwriting.
-    pub(crate) async fn rewrite(
-        &self,
-        directory: &str,
-        file: &str,
+    pub(crate) fn rewrite<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
         content: Bytes,
-    ) -> Result<(), BackupError> {
-        let versions = versions_dir(directory, file);
-        let next = match self.newest_version(&versions).await? {
-            Some(newest) => newest.saturating_sub(1),
-            None => match self.write(directory, file, content.clone().into()).await {
-                Err(error) if error.fault() == Some(Fault::Denied) && self.is_bucket() => {
-                    match self.read(directory, file, None).await {
-                        Ok(Some(_)) => u64::MAX,
-                        _ => return Err(error),
+    ) -> BoxFuture<'a, Result<(), BackupError>> {
+        Box::pin(async move {
+            let versions = versions_dir(directory, file);
+            let next = match self.newest_version(&versions).await? {
+                Some(newest) => newest.saturating_sub(1),
+                None => match self.write(directory, file, content.clone().into()).await {
+                    Err(error) if error.fault() == Some(Fault::Denied) && self.is_bucket() => {
+                        match self.read(directory, file, None).await {
+                            Ok(Some(_)) => u64::MAX,
+                            _ => return Err(error),
+                        }
                     }
-                }
-                other => return other,
-            },
-        };
-        self.write(&versions, &version_name(next), content.into()).await?;
-        if next.is_multiple_of(VERSIONS_BETWEEN_CLEANUPS) {
-            // Ignore errors: the retention policy still locks recent versions. A later cleanup
-            // deletes them.
-            drop(self.delete_versions_before(&versions, next).await);
-        }
-        Ok(())
+                    other => return other,
+                },
+            };
+            self.write(&versions, &version_name(next), content.into()).await?;
+            if next.is_multiple_of(VERSIONS_BETWEEN_CLEANUPS) {
+                // Ignore errors: the retention policy still locks recent versions. A later cleanup
+                // deletes them.
+                drop(self.delete_versions_before(&versions, next).await);
+            }
+            Ok(())
+        })
     }
 
     /// The newest version of a file written with [`Store::rewrite`], and when it was written.
@@ -98,20 +101,22 @@ impl Store {
         self.delete(versions, &oldest_first).await
     }
 
-    async fn newest_version(&self, versions: &str) -> Result<Option<u64>, BackupError> {
-        let prefix = &self.directory(versions);
-        // A bucket lists files in sorted order, so its first page has the newest version. A folder
-        // does not, and it may hold versions because it is a copy of a bucket.
-        let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
-        let newest = |client: Client| async move {
-            let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;
-            Ok(files.iter().filter_map(version_number).min())
-        };
-        match self.retry(&format!("list {versions}"), None, newest).await {
-            // Write-only credentials cannot list versions, but cannot have created any either.
-            Err(error) if error.fault() == Some(Fault::Denied) => Ok(None),
-            other => other,
-        }
+    fn newest_version<'a>(&'a self, versions: &'a str) -> BoxFuture<'a, Result<Option<u64>, BackupError>> {
+        Box::pin(async move {
+            let prefix = &self.directory(versions);
+            // A bucket lists files in sorted order, so its first page has the newest version. A folder
+            // does not, and it may hold versions because it is a copy of a bucket.
+            let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
+            let newest = |client: Client| async move {
+                let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;
+                Ok(files.iter().filter_map(version_number).min())
+            };
+            match self.retry(&format!("list {versions}"), None, newest).await {
+                // Write-only credentials cannot list versions, but cannot have created any either.
+                Err(error) if error.fault() == Some(Fault::Denied) => Ok(None),
+                other => other,
+            }
+        })
     }
 
     fn is_bucket(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::Shard;
+use futures::future::BoxFuture;
 use holdfast_consensus::{Committed, EncodedCommand, ProposeError};
 use holdfast_machine::{Body, Command, Mutation, Reply};
 use holdfast_markers::reached;
@@ -64,22 +65,24 @@ pub fn require_trusted_clock(shard: &Shard) -> Result<(), Failure> {
 }
 
 /// Proposes a mutation in this term, and waits for its outcome.
-pub(super) async fn propose(
+pub(super) fn propose(
     writer: &Writer,
     mutation: Mutation,
     term: u64,
-) -> Result<Committed, ProposeError> {
-    stages::enter(Stage::Commit);
-    let (answer, outcome) = oneshot::channel();
-    let rows = RawMutation {
-        mutation,
-        guards: Reading::new(RowExpectation::Absent),
-        term,
-        answer,
-    };
-    preparation::prefetch_and_enqueue(writer, Box::new(rows)).await;
-    let why = "this node is stopping".into();
-    outcome.await.unwrap_or(Err(ProposeError::Unknown { why }))
+) -> BoxFuture<'_, Result<Committed, ProposeError>> {
+    Box::pin(async move {
+        stages::enter(Stage::Commit);
+        let (answer, outcome) = oneshot::channel();
+        let rows = RawMutation {
+            mutation,
+            guards: Reading::new(RowExpectation::Absent),
+            term,
+            answer,
+        };
+        preparation::prefetch_and_enqueue(writer, Box::new(rows)).await;
+        let why = "this node is stopping".into();
+        outcome.await.unwrap_or(Err(ProposeError::Unknown { why }))
+    })
 }
 
 /// Proposes a separate log entry in this term, bypassing the sequencer, and waits for its outcome.
