@@ -1,7 +1,8 @@
 //! Does the work of the kubelet, with processes instead of containers.
 //!
 //! It changes only two things: each pod's host name and `0.0.0.0` become a loopback address of its
-//! own, and the volumes become directories.
+//! own, and the volumes become directories. The pods of a stored cluster share one address, and
+//! differ by their ports.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -10,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use holdfast_tests::api::http_get;
 use holdfast_tests::cli::CommandOutput;
 use holdfast_tests::cluster::{ROOT_KEY, binary, fresh_address};
 use holdfast_tests::eventually;
@@ -19,6 +19,10 @@ use serde_json::Value;
 use super::helm::{Helm, list, named, of_kind, succeeded, text};
 use super::process::Process;
 use crate::certificates::Authority;
+use crate::released;
+
+/// The ports of a pod.
+const PORTS: [u64; 4] = [7100, 7200, 7300, 7400];
 
 /// A number in the output of a command, where large ones are text.
 pub(super) fn number(value: &Value) -> u64 {
@@ -75,6 +79,8 @@ pub(super) struct Machines {
     pods: BTreeMap<u64, Pod>,
     /// The loopback address of each host name.
     addresses: BTreeMap<String, String>,
+    /// Whether the nodes have the addresses of a sample in `tests/released`.
+    is_stored: bool,
     authority: Authority,
     /// What was rendered last.
     objects: Vec<Value>,
@@ -89,6 +95,7 @@ impl Machines {
             running: BTreeMap::new(),
             pods: BTreeMap::new(),
             addresses: BTreeMap::new(),
+            is_stored: false,
             authority: Authority::new(helm.address, "90d"),
             objects: Vec::new(),
             stored: Vec::new(),
@@ -133,6 +140,27 @@ impl Machines {
         }
     }
 
+    /// Fills the volumes of the nodes 1 to 3 from a stored sample. Their pods get the addresses that
+    /// its membership has.
+    pub(super) fn fill_volumes(&mut self, sample: &Path) {
+        let store = sample.join("store.tar.gz");
+        self.helm
+            .succeed("tar", &["--extract", "--file", store.to_str().unwrap()]);
+        for (id, pod) in &self.pods {
+            let volume = self.volume(pod, "data");
+            fs::create_dir(&volume).unwrap();
+            fs::rename(self.helm.file(&format!("node{id}")), volume.join("data")).unwrap();
+            self.addresses.insert(pod.host(), released::ADDRESS.to_string());
+        }
+        self.is_stored = true;
+    }
+
+    /// The address that stands for a port of a pod.
+    fn socket(&self, pod: &Pod, port: u64) -> String {
+        let offset = if self.is_stored { pod.id } else { 0 };
+        format!("{}:{}", self.address(pod), port + offset)
+    }
+
     fn address(&self, pod: &Pod) -> String {
         let known = self.addresses.get(&pod.host()).cloned();
         known.unwrap_or_else(|| self.helm.address.to_string())
@@ -151,7 +179,13 @@ impl Machines {
 
     /// Replaces host names and paths.
     fn local(&self, pod: &Pod, original: &str) -> String {
-        let mut local = original.replace("0.0.0.0", &self.address(pod));
+        let mut local = original.to_owned();
+        for port in PORTS {
+            local = local.replace(&format!("0.0.0.0:{port}"), &self.socket(pod, port));
+            for other in self.pods.values() {
+                local = local.replace(&format!("{}:{port}", other.host()), &self.socket(other, port));
+            }
+        }
         for (host, address) in &self.addresses {
             local = local.replace(host, address);
         }
@@ -323,7 +357,9 @@ impl Machines {
     pub(super) async fn has_members(&self, voters: &[u64], learners: &[u64]) {
         eventually(&format!("{voters:?} vote and {learners:?} learn"), async || {
             tokio::time::sleep(Duration::from_millis(200)).await;
-            let status = self.exec(20, "cluster status --output json --timeout 2s").stdout;
+            let status = self
+                .exec(voters[0], "cluster status --output json --timeout 2s")
+                .stdout;
             let status: Value = serde_json::from_str(&status).unwrap_or_default();
             let ids = |role: &str| -> Vec<u64> {
                 let members = list(&status["nodes"][0]["shards"][0]["membership"]["members"]).iter();
@@ -335,26 +371,31 @@ impl Machines {
         .await;
     }
 
-    /// Expects that a pod's node has the account, and passes the three probes.
-    pub(super) async fn serves(&self, id: u64) {
+    /// Whether a pod passes this probe of its container.
+    pub(super) fn passes(&self, id: u64, probe: &str) -> bool {
         let pod = &self.pods[&id];
-        let address = self.address(pod);
+        let get = &pod.container()[probe]["httpGet"];
+        let port = list(&pod.container()["ports"])
+            .iter()
+            .find(|port| port["name"] == get["port"]);
+        let socket = self.socket(pod, number(&port.unwrap()["containerPort"]));
+        let url = format!("http://{socket}{}", text(&get["path"]));
+        let options = ["--silent", "--fail", "--noproxy", "*", "--max-time", "5"];
+        self.helm.run("curl", &[&options[..], &[&url]].concat()).code == Some(0)
+    }
+
+    /// Expects that a pod's node has the account, and passes the three probes.
+    pub(super) fn serves(&self, id: u64) {
+        let pod = &self.pods[&id];
         // The certificate must be valid for the pod's real name.
         let read = format!(
-            "account get ada --endpoints {address}:7100 --tls-server-name {}",
+            "account get ada --endpoints {} --tls-server-name {}",
+            self.socket(pod, 7100),
             pod.host()
         );
         assert!(succeeded(self.exec(id, &read)).stdout.contains("ada@example.com"));
         for probe in ["startupProbe", "livenessProbe", "readinessProbe"] {
-            let get = &pod.container()[probe]["httpGet"];
-            let port = list(&pod.container()["ports"])
-                .iter()
-                .find(|port| port["name"] == get["port"]);
-            http_get(
-                &format!("{address}:{}", port.unwrap()["containerPort"]),
-                text(&get["path"]),
-            )
-            .await;
+            assert!(self.passes(id, probe), "{probe} of node {id}");
         }
     }
 }

@@ -8,6 +8,7 @@ use holdfast_tests::{eventually, skip};
 
 use super::helm::{Helm, NEW_CLUSTER, ONE_REGION, list, succeeded};
 use super::machines::{Machines, number};
+use crate::released;
 
 /// No test can reach the bucket of the values.
 pub(super) const NO_BUCKET: &str =
@@ -66,7 +67,7 @@ async fn nodes_bootstrap_a_cluster_join_it_and_return_without_their_volume() {
     // The pod in the other region knows only its own region's endpoints.
     succeeded(machines.exec(110, "account create --id ada --email ada@example.com"));
     for id in [10, 20, 30, 40, 110] {
-        machines.serves(id).await;
+        machines.serves(id);
     }
     let is_sound =
         |status: String| status.contains("zone us-a: read replica 110") && !status.contains("ALARM");
@@ -88,7 +89,7 @@ async fn nodes_bootstrap_a_cluster_join_it_and_return_without_their_volume() {
         .has_members(&[10, 20, 1_000_030], &[1_000_040, 1_000_110])
         .await;
     for id in [30, 40, 110] {
-        machines.serves(id).await;
+        machines.serves(id);
     }
     succeeded(machines.run_job("members"));
     // A second installation finds the volumes of the first.
@@ -146,7 +147,7 @@ async fn one_region_is_restored_grows_to_five_voters_and_shrinks_again() {
         machines.start(id);
     }
     machines.has_members(&[10, 11, 20, 21, 30], &[]).await;
-    machines.serves(21).await;
+    machines.serves(21);
 
     machines.prepare_upgrade(&set);
     for id in [11, 21] {
@@ -186,7 +187,7 @@ async fn start_the_restored_cluster(machines: &mut Machines) {
     machines.upgrade(&format!("{FOLDER},{NEW_CLUSTER}"));
     machines.start_all(&VOTERS);
     machines.has_members(&VOTERS, &[]).await;
-    machines.serves(10).await;
+    machines.serves(10);
 }
 
 #[tokio::test]
@@ -231,6 +232,52 @@ async fn a_restore_without_the_last_writes_needs_the_operators_consent() {
     refused(&machines.exec(10, "account get last"), 3, "ACCOUNT_NOT_FOUND");
 }
 
+#[tokio::test]
+async fn the_oldest_stored_cluster_comes_up_after_a_full_stop() {
+    let mut machines = match Helm::new(&[]) {
+        Ok(helm) => Machines::new(helm),
+        Err(why) => return skip("the_oldest_stored_cluster_comes_up_after_a_full_stop", &why),
+    };
+    machines.helm.values = ONE_REGION;
+    machines.upgrade(&format!(
+        "{NO_BUCKET},clusterId={},regions.eu.groups.a.firstId=1,regions.eu.groups.b.firstId=2,\
+         regions.eu.groups.c.firstId=3",
+        released::CLUSTER_ID
+    ));
+    machines.fill_volumes(&released::sample("0.1.0"));
+    succeeded(machines.run_job("settings"));
+
+    // The first pod must outlast its wait for the others, and must get no client.
+    machines.start(1);
+    eventually("the first pod says what it waits for", async || {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let status = machines.exec(1, "cluster status").stdout;
+        status.contains("the leader raises the level once a majority")
+    })
+    .await;
+    assert!(machines.passes(1, "startupProbe"));
+    assert!(machines.passes(1, "livenessProbe"));
+    assert!(!machines.passes(1, "readinessProbe"));
+
+    // No job runs, and a majority is enough.
+    for id in [2, 3] {
+        machines.start(id);
+        for ready in 1..=id {
+            eventually("the pod is ready", async || {
+                machines.passes(ready, "readinessProbe")
+            })
+            .await;
+        }
+    }
+    succeeded(machines.exec(3, "account get ada1"));
+    succeeded(machines.exec(3, "account create --id ada --email ada@example.com"));
+    for id in 1..=3 {
+        machines.serves(id);
+    }
+    let status = succeeded(machines.exec(1, "cluster status")).stdout;
+    assert!(!status.contains("serves only from level"), "{status}");
+}
+
 /// A pod on a busy machine accepts connections long before it answers them.
 #[test]
 fn the_bootstrap_outlasts_a_silent_handshake() {
@@ -272,7 +319,7 @@ async fn a_cluster_begins_with_a_load() {
     refused(&machines.run_job("fill"), 4, "already belongs to node");
     machines.start_all(&VOTERS);
     machines.has_members(&VOTERS, &[]).await;
-    machines.serves(30).await;
+    machines.serves(30);
 }
 
 #[tokio::test]
@@ -301,7 +348,7 @@ async fn the_last_volume_becomes_a_new_cluster_and_wrong_changes_are_refused() {
     succeeded(machines.run_job("settings"));
     machines.start_all(&VOTERS);
     machines.has_members(&VOTERS, &[]).await;
-    machines.serves(30).await;
+    machines.serves(30);
 
     // A rollback would lead to the old data.
     machines.prepare_upgrade(FOLDER);
