@@ -32,7 +32,10 @@ struct ClockFixture {
 
 impl ClockFixture {
     async fn new(nodes: u64) -> Self {
-        let cluster = Cluster::started(nodes).await;
+        Self::with_cluster(Cluster::started(nodes).await).await
+    }
+
+    async fn with_cluster(cluster: Cluster) -> Self {
         let increment = json!({ "name": item(ANN, "notes/count"), "delta": 1, "requestId": request_id() });
         let world = ClockFixture { cluster, increment };
         let collections = json!({ "notes": {}, "sessions": { "defaultTtl": "300s", "itemsMax": 3 } });

@@ -6,7 +6,7 @@ use holdfast_wire::v1::credential::Value;
 use holdfast_wire::v1::record_login_request::Used;
 use tonic::Status;
 
-use super::{add_credential, create_ann, hash_of, login_record_for, record_login, start_with_account};
+use super::{add_credential, hash_of, login_record_for, record_login, start_with_account};
 use crate::common::{Cluster, create, password_code_request, reason, request_id};
 
 fn passkey(raw_id: &str) -> v1::Passkey {

@@ -8,7 +8,6 @@ use tokio::time::sleep;
 
 use super::sessions::{password, session_collections, start_cluster};
 use super::{ANN, BOB, REALM};
-use crate::common::json::Api;
 use crate::common::request_id;
 
 fn required_session(key: &str) -> Value {
