@@ -30,7 +30,7 @@ pub struct Options {
     pub nodes: u64,
     /// TOML that is added to every node's configuration.
     pub extra: String,
-    /// Whether the nodes get [`ROOT_KEY`], unless `extra` names a key. Earlier releases refuse it.
+    /// Whether the nodes get [`ROOT_KEY`], unless `extra` names a key.
     pub has_root_key: bool,
     /// The cluster's id, or `None` for a random one.
     pub cluster_id: Option<uuid::Uuid>,

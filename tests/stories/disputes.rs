@@ -112,10 +112,7 @@ fn spawn(cluster: &mut Cluster, node: u64, previous: Option<&Path>) {
 /// `previous`: the release that creates the cluster, and that the absent voter still runs when it
 /// returns. `keeps_leading`: whether the leader goes on running while the absent voter returns.
 async fn story(which: Damaged, previous: Option<&Path>, keeps_leading: bool) {
-    let mut cluster = Cluster::lay_out(Options {
-        has_root_key: previous.is_none(),
-        ..Options::default()
-    });
+    let mut cluster = Cluster::lay_out(Options::default());
     for node in cluster.founders() {
         spawn(&mut cluster, node, previous);
     }
@@ -150,7 +147,7 @@ async fn story(which: Damaged, previous: Option<&Path>, keeps_leading: bool) {
     assert_eq!(ended.expect("the damaged node stops").code(), Some(9));
     assert!(cluster.data_dir(damaged).join("DAMAGED").exists());
     let was_elected = cluster.log(damaged)[logged..].contains("is_me=true");
-    assert!(!was_elected || previous.is_some(), "the damaged node was elected");
+    assert!(!was_elected, "the damaged node was elected");
 
     load.progress(20).await;
     let ledger = load.stop().await;
@@ -180,7 +177,7 @@ async fn a_returning_voter_judges_against_a_damaged_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs an earlier release; `cargo xtask test upgrade` builds it"]
+#[ignore = "needs the previous release; `cargo xtask test upgrade` builds it"]
 async fn a_returning_voter_of_the_previous_release_judges_too() {
     rounds(Damaged::Leader, Some(&previous_release())).await;
 }

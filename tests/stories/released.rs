@@ -1,16 +1,18 @@
-//! Compatibility with earlier releases: their stores open, their backups can be restored, and
-//! commands and configurations written for them still work.
+//! What releases have stored. Their stores open, and their backups can be restored. Commands and
+//! configurations that were written for the previous release still work.
 //!
-//! The files of a release are in `tests/released/VERSION`. Its story, `story.txt`, is a list of
-//! commands with their exit codes. They filled the release's store, and must still work on top of
-//! it. The README in `tests/released` says how the files were made.
+//! A *sample* is a folder in `tests/released`. Its story, `story.txt`, is a list of commands with
+//! their exit codes, which filled its store. The README there says how the files were made.
 
 mod answers;
 mod command_help;
 mod cursor;
 mod generations;
+mod keep;
+mod migrations;
 mod moving;
 mod receipt;
+mod stores;
 mod story;
 
 use std::collections::BTreeSet;
@@ -24,9 +26,8 @@ use holdfast_tests::api::{self, http_get};
 use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
 use holdfast_tests::{cli, pause};
 use serde_json::Value;
-use tonic::Code;
 
-use self::answers::{answers, assert_complete, assert_has_all_of, forget_old_records};
+use self::answers::{answers, assert_has_all_of, forget_old_records};
 use crate::backup::backup;
 use crate::backup::moments::archived;
 use crate::clients::run;
@@ -35,22 +36,31 @@ use crate::upgrade::finalize;
 
 /// The address in the membership of the stored clusters. Other tests only use addresses from
 /// 127.16.0.0.
-const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 15, 84, 1);
-const CLUSTER_ID: uuid::Uuid = uuid::uuid!("019b3263-5a00-7000-8000-848f7c800001");
+pub(crate) const ADDRESS: Ipv4Addr = Ipv4Addr::new(127, 15, 84, 1);
+pub(crate) const CLUSTER_ID: uuid::Uuid = uuid::uuid!("019b3263-5a00-7000-8000-848f7c800001");
 
-/// Run numbers of the story, which make its ids and emails unique. The first run filled the store,
-/// and the second one runs on top of it.
+/// Run numbers of stories, which make their ids and emails unique. A release filled its store in
+/// the first run. The tests use the second, and unfinished upgrades the third.
 const STORED_RUN: u8 = 1;
 const TODAYS_RUN: u8 = 2;
+const UPGRADE_RUN: u8 = 3;
+
+/// The release that today's program can be upgraded from without a full stop.
+const PREVIOUS_RELEASE: &str = "0.7.0";
 
 /// The settings of a cluster that archives its log. It deletes nothing, however old the sample is.
 const ARCHIVING: &str = "[backup]\nplace = \"backups\"\nlog_interval_seconds = 1\nkeep_days = 0\n";
 
-/// The folders of the releases that have this file. While a release is being added, some of its
-/// files are missing.
+/// The folder of the sample with this name.
+pub(crate) fn sample(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name)
+}
+
+/// The folders of the samples that have this file.
 fn releases_with(file: &str) -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let entries = fs::read_dir(sample(""))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     let mut releases: Vec<PathBuf> = entries.filter(|path| path.join(file).exists()).collect();
     assert!(!releases.is_empty(), "no release has {file}");
     releases.sort_unstable();
@@ -59,18 +69,32 @@ fn releases_with(file: &str) -> Vec<PathBuf> {
 
 /// The folder of the release whose files are being made.
 fn new_release() -> PathBuf {
-    let name = std::env::var("HOLDFAST_RELEASE").unwrap();
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("released").join(name)
+    sample(&std::env::var("HOLDFAST_RELEASE").unwrap())
 }
 
-fn lay_out(release: &Path) -> Cluster {
-    Cluster::lay_out(Options {
+/// The settings of the stored clusters. All have one address, so only one of them can run at a
+/// time. `.config/nextest.toml` sees to that.
+fn stored_options() -> Options {
+    Options {
         cluster_id: Some(CLUSTER_ID),
         address: Some(ADDRESS),
-        // Root keys came after these releases.
-        has_root_key: !release.ends_with("0.1.0") && !release.ends_with("0.2.0"),
         ..Options::default()
-    })
+    }
+}
+
+/// The three stopped nodes of a sample.
+pub(crate) fn stopped_cluster(sample: &Path) -> Cluster {
+    let cluster = Cluster::lay_out(stored_options());
+    unpack(&sample.join("store.tar.gz"), &cluster);
+    cluster
+}
+
+/// Starts all nodes, and waits until the cluster serves.
+async fn start_all(cluster: &mut Cluster) {
+    for id in cluster.founders() {
+        cluster.spawn(id);
+    }
+    cluster.leader().await;
 }
 
 /// Packs these folders of the cluster's directory.
@@ -114,10 +138,7 @@ async fn start_archiving(cluster: &mut Cluster, earlier: Option<&Path>) {
     if let Some(earlier) = earlier {
         unpack(earlier, cluster);
     }
-    for id in cluster.founders() {
-        cluster.spawn(id);
-    }
-    cluster.leader().await;
+    start_all(cluster).await;
 }
 
 /// Waits until the whole log is archived. Then applies all of it to the oldest backup, and compares
@@ -155,6 +176,23 @@ impl Then {
     }
 }
 
+/// Asserts that the cluster answers as it did when the sample was made.
+pub(crate) async fn assert_is_whole(cluster: &Cluster, sample: &Path) {
+    assert_has_all_of(&Then::read(sample).answers, &answers(cluster).await, "");
+}
+
+/// Uses sessions and other features that the oldest stored clusters lacked.
+async fn use_features(cluster: &mut Cluster) {
+    let story = Path::new(env!("CARGO_MANIFEST_DIR")).join("stories/released/features.txt");
+    story::run(cluster, &story, TODAYS_RUN, Value::Null).await;
+}
+
+/// No node has run since a store was made, so its purges wait until an operator confirms the time.
+async fn confirm_time(cluster: &Cluster) {
+    let confirm = ["cluster", "confirm-time", "--output", "json"];
+    cli::run(cluster, &confirm).await.json();
+}
+
 /// The names of all metrics of the running nodes.
 async fn metrics(cluster: &Cluster) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
@@ -166,17 +204,11 @@ async fn metrics(cluster: &Cluster) -> BTreeSet<String> {
     names
 }
 
-fn lines(names: &BTreeSet<String>) -> String {
-    names.iter().map(|name| format!("{name}\n")).collect()
-}
-
-/// Lines of `file` that are not in `today`.
-fn missing(file: &Path, today: &BTreeSet<String>) -> Vec<String> {
-    let then = fs::read_to_string(file).unwrap();
-    then.lines()
-        .filter(|name| !today.contains(*name))
-        .map(str::to_owned)
-        .collect()
+/// Asserts that `today` has each line of this file of the previous release.
+fn assert_nothing_is_missing(file: &str, today: &BTreeSet<String>) {
+    let then = fs::read_to_string(sample(PREVIOUS_RELEASE).join(file)).unwrap();
+    let missing: Vec<&str> = then.lines().filter(|name| !today.contains(*name)).collect();
+    assert!(missing.is_empty(), "missing from {file}: {missing:#?}");
 }
 
 /// Repeats the request that created an account when the store was filled. It must not take effect
@@ -213,75 +245,9 @@ async fn wait_until_purged(cluster: &Cluster, id: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_of_a_release_opens_and_its_commands_still_work() {
-    for release in releases_with("store.tar.gz") {
-        let mut cluster = lay_out(&release);
-        unpack(&release.join("store.tar.gz"), &cluster);
-        let archive = release.join("backups.tar.gz");
-        if archive.exists() {
-            // Otherwise a pass of erasure may delete entries that the archive lacks. The folder
-            // comes later, because a new backup would change the answers.
-            configure_archiving(&cluster);
-        }
-        for id in cluster.founders() {
-            cluster.spawn(id);
-        }
-        let then = Then::read(&release);
-        assert_has_all_of(&then.answers, &answers(&cluster).await, "");
-        repeat_create(&cluster, then.request_id.as_str().unwrap()).await;
-        if release.join(cursor::FILE).exists() {
-            cursor::assert_continues_with(&cluster, &release, "twice").await;
-        }
-        if release.join(receipt::FILE).exists() {
-            receipt::assert_valid(&cluster, &release);
-        }
-
-        // The ids and emails in the store stay reserved. The story asserts that for those of its
-        // own run, and this loop for the stored ones.
-        let node = cluster.leader().await;
-        let mut accounts = api::accounts(&cluster.client_address(node)).await.unwrap();
-        for (id, email, reason) in [
-            ("gone1", "new@example.com", "ACCOUNT_EXISTS"),
-            ("new", "cleo1@example.com", "IDENTIFIER_UNAVAILABLE"),
-            ("new", "dora1@example.com", "IDENTIFIER_UNAVAILABLE"),
-        ] {
-            let create = api::create(id, email, &api::request_id());
-            let answer = accounts
-                .create_account(api::request(create, api::CALL_LIMIT))
-                .await;
-            api::assert_status(answer, Code::AlreadyExists, reason);
-        }
-
-        // This release continues the archive of the earlier one.
-        if archive.exists() {
-            start_archiving(&mut cluster, Some(&archive)).await;
-        }
-        let later = release.join("later.txt");
-        if later.exists() {
-            story::run(&mut cluster, &later, STORED_RUN, then.last_answer).await;
-        }
-        let story = release.join("story.txt");
-        story::run(&mut cluster, &story, TODAYS_RUN, Value::Null).await;
-        // No node has run since the store was made, so its purges wait for an operator.
-        let confirm = ["cluster", "confirm-time", "--output", "json"];
-        cli::run(&cluster, &confirm).await.json();
-        wait_until_purged(&cluster, "gone2").await;
-        finalize(&cluster, "ada1").await;
-        if archive.exists() {
-            prove_archive(&cluster).await;
-        }
-        let missing = missing(&release.join("metrics.txt"), &metrics(&cluster).await);
-        assert!(
-            missing.is_empty(),
-            "metrics missing since {}: {missing:#?}",
-            release.display()
-        );
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_a_release_and_its_log_become_a_cluster_with_the_same_state() {
     for release in releases_with("backups.tar.gz") {
+        println!("{}", release.display());
         let mut cluster = Cluster::lay_out(Options::one_node());
         unpack(&release.join("backups.tar.gz"), &cluster);
         let (place, config) = (backups(&cluster), cluster.config_path(1));
@@ -298,6 +264,10 @@ async fn a_backup_of_a_release_and_its_log_become_a_cluster_with_the_same_state(
         then.answers["backup"] = Value::Null;
         let today = answers(&cluster).await;
         // A restore ends all sessions.
+        for (name, _) in then.answers["sessions"].take().as_object().into_iter().flatten() {
+            assert_eq!(today["sessions"][name], Value::Null, "{name}");
+        }
+        then.answers.as_object_mut().unwrap().remove("sessions");
         for (name, login) in then.answers["logins"].as_object_mut().unwrap() {
             if let Some(stamp) = login.as_object_mut().unwrap().remove("sessionStamp") {
                 let new = today["logins"][name]["sessionStamp"].as_str().unwrap();
@@ -306,86 +276,33 @@ async fn a_backup_of_a_release_and_its_log_become_a_cluster_with_the_same_state(
         }
         assert_has_all_of(&then.answers, &today, "");
         repeat_create(&cluster, then.request_id.as_str().unwrap()).await;
-        finalize(&cluster, "ada1").await;
+        use_features(&mut cluster).await;
+        finalize(&cluster).await;
     }
 }
 
 #[test]
 fn the_command_line_accepts_everything_that_releases_accepted() {
-    let today = command_help::accepted_arguments();
-    for release in releases_with("command.txt") {
-        let missing = missing(&release.join("command.txt"), &today);
-        assert!(
-            missing.is_empty(),
-            "missing since {}: {missing:#?}",
-            release.display()
-        );
-    }
+    assert_nothing_is_missing("command.txt", &command_help::accepted_arguments());
 }
 
 #[test]
 fn configurations_of_a_release_are_valid() {
-    for release in releases_with("node.toml") {
-        let folder = tempfile::tempdir().unwrap();
-        let authority = Authority::new();
-        let (cert, key) = authority.sign(vec!["127.0.0.1".to_owned(), "node.holdfast.internal".to_owned()]);
-        for (name, pem) in [
-            ("ca.pem", authority.ca_pem()),
-            ("clients.pem", Authority::new().ca_pem()),
-            ("node.pem", cert),
-            ("node.key", key),
-        ] {
-            fs::write(folder.path().join(name), pem).unwrap();
-        }
-        let mut command = Command::new(binary());
-        command
-            .args(["serve", "--check-config", "--config"])
-            .arg(release.join("node.toml"))
-            .current_dir(folder.path());
-        run(&mut command).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let authority = Authority::new();
+    let (cert, key) = authority.sign(vec!["127.0.0.1".to_owned(), "node.holdfast.internal".to_owned()]);
+    for (name, pem) in [
+        ("ca.pem", authority.ca_pem()),
+        ("clients.pem", Authority::new().ca_pem()),
+        ("node.pem", cert),
+        ("node.key", key),
+    ] {
+        fs::write(folder.path().join(name), pem).unwrap();
     }
-}
-
-/// Creates the files of `tests/released/VERSION` with the program of that release, except for those
-/// that are written by hand and `proto.binpb`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "run it for a new release only, with HOLDFAST_BIN and HOLDFAST_RELEASE=VERSION"]
-async fn keep_a_release() {
-    let release = new_release();
-    fs::write(
-        release.join("command.txt"),
-        lines(&command_help::accepted_arguments()),
-    )
-    .unwrap();
-
-    let mut cluster = lay_out(&release);
-    configure_archiving(&cluster);
-    start_archiving(&mut cluster, None).await;
-    // The first backup comes before the story, so that the archived log has every kind of entry.
-    archived(&cluster, &backups(&cluster), 0).await;
-    let story = release.join("story.txt");
-    let last_answer = story::run(&mut cluster, &story, STORED_RUN, Value::Null).await;
-    wait_until_purged(&cluster, "gone1").await;
-    receipt::keep(&cluster, &release);
-    cursor::keep(&cluster, &release).await;
-    let request_id = api::request_id();
-    repeat_create(&cluster, &request_id).await;
-    fs::write(release.join("metrics.txt"), lines(&metrics(&cluster).await)).unwrap();
-    let mut answers = answers(&cluster).await;
-    assert_complete(&answers, &release.join("proto.binpb"));
-    answers["request_id"] = request_id.into();
-    answers["last_answer"] = last_answer;
-    let answers = serde_json::to_string_pretty(&answers).unwrap();
-    fs::write(release.join("answers.json"), answers + "\n").unwrap();
-
-    prove_archive(&cluster).await;
-    // The nodes are killed, so that opening the store has to recover the log.
-    cluster.converge().await;
-    cluster.kill_all();
-    pack(
-        &cluster,
-        &["node1", "node2", "node3", "root.key"],
-        &release.join("store.tar.gz"),
-    );
-    pack(&cluster, &["backups"], &release.join("backups.tar.gz"));
+    let mut command = Command::new(binary());
+    command
+        .args(["serve", "--check-config", "--config"])
+        .arg(sample(PREVIOUS_RELEASE).join("node.toml"))
+        .current_dir(folder.path());
+    run(&mut command).unwrap();
 }

@@ -69,13 +69,14 @@ pub(super) async fn answers(cluster: &Cluster) -> Value {
         if account.state() != v1::AccountState::Deleted {
             answers["logins"][name] = login_record(&client, name).await;
         }
-        // Earlier releases have no collections, and cannot be asked.
-        let has_collections = realm
-            .config
-            .as_ref()
-            .is_some_and(|rules| !rules.collections.is_empty());
-        if has_collections && account.state() == v1::AccountState::Active {
+        let collections = &realm.config.as_ref().unwrap().collections;
+        if !collections.is_empty() && account.state() == v1::AccountState::Active {
             answers["items"][name] = items(&client, name).await;
+            for (collection, _) in collections.iter().filter(|(_, rules)| rules.sessions()) {
+                for session in list_items(&client, name, collection).await {
+                    answers["sessions"][name][&session.name] = to_json("holdfast.v1.Item", &session);
+                }
+            }
         }
     }
     answers
@@ -134,18 +135,22 @@ async fn changes(client: &Client, name: &str) -> Value {
     page.changes.iter().map(change).collect()
 }
 
+async fn list_items(client: &Client, name: &str, collection: &str) -> Vec<v1::Item> {
+    let list = v1::ListItemsRequest {
+        parent: format!("{name}/collections/{collection}"),
+        ..Default::default()
+    };
+    let page = client.list_items(list, &options()).await.unwrap();
+    assert!(page.next_page_token.is_empty(), "{name} has more items");
+    page.items
+}
+
 /// The account's items, those that a hold keeps, and their changes.
 async fn items(client: &Client, name: &str) -> Value {
     let mut found = json!({});
     for collection in ["-", "_held"] {
-        let list = v1::ListItemsRequest {
-            parent: format!("{name}/collections/{collection}"),
-            ..Default::default()
-        };
-        let page = client.list_items(list, &options()).await.unwrap();
-        assert!(page.next_page_token.is_empty(), "{name} has more items");
-        for item in &page.items {
-            found[&item.name] = to_json("holdfast.v1.Item", item);
+        for item in list_items(client, name, collection).await {
+            found[&item.name] = to_json("holdfast.v1.Item", &item);
         }
     }
     let list = v1::ListAccountChangesRequest {

@@ -7,6 +7,7 @@
 //! | `8 as shop@.internal export -` | the same, but the caller has a certificate with this name |
 //! | `200 CredentialService/RecordLogin {…}` | a call with JSON over HTTP, after its status |
 //! | `> hash@ $2b$…` | adds a line to the file `hash@` |
+//! | `1000..1300 0 account create --id n^` | one line for each number, which replaces `^` |
 //!
 //! `@` stands for the number of the run, and `@@` for this number and an `@`, as in an email
 //! address. `%ID` is a new request id, and `%/code` the text at this place in the last answer that
@@ -37,7 +38,7 @@ pub(super) async fn run(cluster: &mut Cluster, story: &Path, run: u8, mut answer
         .lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (certified, others): (Vec<String>, Vec<String>) = lines
-        .map(|line| numbered(line, run))
+        .flat_map(|line| repeated(numbered(line, run)))
         .partition(|line| line.split(' ').nth(1) == Some("as"));
     if !certified.is_empty() {
         run_with_certificates(cluster, &certified).await;
@@ -67,6 +68,18 @@ fn numbered(line: &str, run: u8) -> String {
     line.replace("@@", &format!("{run}\0"))
         .replace('@', &run.to_string())
         .replace('\0', "@")
+}
+
+/// The lines that a line stands for.
+fn repeated(line: String) -> Vec<String> {
+    let (first, rest) = line.split_once(' ').unwrap();
+    let Some((start, end)) = first.split_once("..") else {
+        return vec![line];
+    };
+    let numbers = start.parse::<u32>().unwrap()..end.parse().unwrap();
+    numbers
+        .map(|number| rest.replace('^', &number.to_string()))
+        .collect()
 }
 
 /// A line with its request id and the parts that come from the last answer.

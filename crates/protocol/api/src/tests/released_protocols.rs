@@ -1,14 +1,20 @@
 //! Checks that the protocols stay compatible with programs and stored data of earlier releases.
 //! Existing names, numbers and types must not change. Additions are allowed.
 //!
-//! `tests/released/*/proto.binpb` contains the descriptors of each release. [`keep_the_protocols`]
-//! creates them.
+//! `proto.binpb` in `tests/released` contains the descriptors of the previous release, which were
+//! compared with those of the release before it. [`keep_the_protocols`] creates them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
+
+/// Messages that nodes sent each other only below the floor. They were never stored.
+const DELETED: [&str; 2] = [
+    "holdfast.internal.v1.ImportStep",
+    "holdfast.internal.v1.ExtendedImportStep",
+];
 
 fn repository_root() -> &'static Path {
     Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."))
@@ -129,7 +135,8 @@ fn nothing_is_removed_renumbered_or_retyped() {
     let released = released_descriptors();
     assert!(!released.is_empty());
     for (path, then) in released {
-        let then = api_surface(&then);
+        let mut then = api_surface(&then);
+        then.retain(|key, _| !key.split(' ').any(|name| DELETED.contains(&name)));
         assert!(then.len() > 300, "{}: {}", path.display(), then.len());
         let broken = breaking_changes(&then, &today);
         assert!(broken.is_empty(), "since {}: {broken:#?}", path.display());
