@@ -185,7 +185,8 @@ impl Records {
                 let what = format!("{} contains neither JSON nor a table with a header", self.name);
                 return Err(Error::invalid(what).hint(
                     "write one JSON object per line, such as {\"account_id\":\"ada\"}, or a table whose \
-                     first row names the columns, such as account_id,email,display_name",
+                     first row names the columns, such as account_id,email,display_name. If the file \
+                     has that form, check --encoding: UTF-16 without a byte order mark needs utf-16le or utf-16be",
                 ));
             }
             TextFormat::Lines | TextFormat::Items | TextFormat::ItemsAfterPreamble(_)
