@@ -128,8 +128,12 @@ impl Api {
 
     /// Confirms this clock's time, as an operator does after a long outage.
     pub(crate) async fn confirm_time(&self, clock: &dyn Clock) -> Value {
-        self.ok("ConfirmTime", json!({ "time": time_text(clock.now()) }))
-            .await
+        let request = || json!({ "time": time_text(clock.now()) });
+        match self.call("ConfirmTime", request()).await {
+            // The leader may record the same jump of the clocks at this moment. It does so once.
+            Err(refused) if refused.reason == "CONTENTION" => self.ok("ConfirmTime", request()).await,
+            answer => answer.unwrap(),
+        }
     }
 
     /// The accounts, items and bytes of a realm.
