@@ -15,7 +15,7 @@ fn the_client_compiles_nothing_of_the_server() {
     let tree = String::from_utf8(tree.stdout).unwrap();
     let names = tree.lines().filter_map(|line| line.split(' ').next());
     let ours: BTreeSet<&str> = names.filter_map(|name| name.strip_prefix("holdfast-")).collect();
-    assert_eq!(ours, BTreeSet::from(["api", "client", "rpc", "types"]));
+    assert_eq!(ours, BTreeSet::from(["api", "client", "rpc", "text", "types"]));
     for heavy in ["icu_", "phonenumber"] {
         assert!(!tree.contains(heavy), "the client depends on {heavy}");
     }
