@@ -140,8 +140,8 @@ pub async fn route<Layer, M: ExecuteOnLeader<Layer>>(
         .expect("a mutation succeeds only with a response"))
 }
 
-/// Like [`route`], for a mutation of any type. Retries until an attempt succeeds, or another attempt
-/// would be unsafe or too late.
+/// Like [`route`], for a mutation of any type. Retries until an attempt succeeds, or another
+/// attempt would be unsafe or too late.
 pub async fn run_with_retries(
     calls: &Calls,
     mutation: &mut dyn TypeErasedMutation,

@@ -1,7 +1,7 @@
 //! The handling that all calls share: authentication, deadline, admission, audit and metrics.
 //!
-//! A [`CallGroup`] does this for one call, or for many point reads of a batch (`point_reads`). It is
-//! compiled once for all methods, and knows a request only by its [`RequestFacts`].
+//! A [`CallGroup`] does this for one call, or for many point reads of a batch (`point_reads`). It
+//! is compiled once for all methods, and knows a request only by its [`RequestFacts`].
 
 use std::marker::PhantomData;
 use std::sync::Arc;
