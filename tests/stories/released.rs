@@ -27,7 +27,7 @@ use holdfast_tests::cluster::{Cluster, LEADER_LIMIT, Options, binary};
 use holdfast_tests::{cli, pause};
 use serde_json::Value;
 
-use self::answers::{answers, assert_has_all_of, forget_old_records};
+use self::answers::{answers, assert_has_all_of, forget_old_records, forget_text_about_purged};
 use crate::backup::backup;
 use crate::backup::moments::archived;
 use crate::clients::run;
@@ -167,6 +167,7 @@ impl Then {
         let text = fs::read_to_string(release.join("answers.json")).unwrap();
         let mut answers: Value = serde_json::from_str(&text).unwrap();
         forget_old_records(&mut answers);
+        forget_text_about_purged(&mut answers);
         let mut take = |key| answers.as_object_mut().unwrap().remove(key).unwrap_or_default();
         Self {
             request_id: take("request_id"),

@@ -244,6 +244,29 @@ pub(super) fn forget_old_records(then: &mut Value) {
     });
 }
 
+/// Removes from earlier answers the free text about purged accounts. The next erasure compaction
+/// deletes it, and may be due as soon as the store opens.
+pub(super) fn forget_text_about_purged(then: &mut Value) {
+    let accounts = then["accounts"].as_object().into_iter().flatten();
+    let purged = accounts.filter(|(_, account)| account["state"] == v1::AccountState::Deleted.as_str_name());
+    let purged: Vec<String> = purged.map(|(name, _)| name.clone()).collect();
+    let forget = |record: &mut Value| {
+        record.as_object_mut().unwrap().remove("request");
+        if let Some(Value::Object(context)) = record.get_mut("context") {
+            context.remove("reason");
+        }
+    };
+    for name in purged {
+        if let Some(Value::Object(changes)) = then.get_mut("changes").and_then(|all| all.get_mut(&name)) {
+            changes.values_mut().for_each(forget);
+        }
+        if let Some(Value::Object(audit)) = then.get_mut("audit") {
+            let records = audit.values_mut().filter(|record| record["account"] == name);
+            records.for_each(forget);
+        }
+    }
+}
+
 /// Fails if the answers lack a kind of change, or of record in the audit log. A sample should have
 /// everything that its release can store. `protocols` has the descriptors of that release.
 pub(super) fn assert_complete(answers: &Value, protocols: &Path) {
