@@ -112,9 +112,7 @@ impl LocalCluster {
                 continue;
             }
             ensure_root_key(&self.home)?;
-            let table = format!(
-                "\n# The key that seals secrets. Releases before 0.3.0 refuse this table.\n{ROOT_KEY_TABLE}"
-            );
+            let table = format!("\n# The key that seals secrets.\n{ROOT_KEY_TABLE}");
             let file = fs::File::options().append(true).open(&path);
             file.and_then(|mut file| file.write_all(table.as_bytes()))
                 .map_err(failed)?;

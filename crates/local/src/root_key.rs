@@ -12,7 +12,7 @@ use crate::error::LocalError;
 const KEY_FILE_NAME: &str = "root.key";
 
 /// The TOML table that points a node to the key file. The path is relative, so the node must run in
-/// the cluster's directory. Releases before 0.3.0 refuse this table.
+/// the cluster's directory.
 pub const ROOT_KEY_TABLE: &str = "[root_key]\nfile = \"root.key\"\n";
 
 /// Gives the cluster in `home` a random root key, unless it has one.

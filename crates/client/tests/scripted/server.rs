@@ -127,6 +127,20 @@ impl ScriptedServer {
 
 type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
+fn import_header(act: &Behavior, highest: u64) -> v1::ImportAccountsResponse {
+    let header = v1::ImportHeader {
+        resume_after_index: highest,
+        credentials: true,
+        secrets: true,
+        edits: !matches!(act, Behavior::IgnoreEdits),
+        ..Default::default()
+    };
+    v1::ImportAccountsResponse {
+        payload: Some(v1::import_accounts_response::Payload::Header(header)),
+        resume_after_index: highest,
+    }
+}
+
 #[tonic::async_trait]
 impl AccountService for ScriptedServer {
     async fn create_account(
@@ -171,17 +185,7 @@ impl AccountService for ScriptedServer {
         } else {
             0
         };
-        let header = v1::ImportHeader {
-            resume_after_index: highest,
-            credentials: true,
-            secrets: true,
-            edits: !matches!(act, Behavior::IgnoreEdits),
-            ..Default::default()
-        };
-        let header = v1::ImportAccountsResponse {
-            payload: Some(v1::import_accounts_response::Payload::Header(header)),
-            resume_after_index: highest,
-        };
+        let header = import_header(&act, highest);
         let items = request.into_inner().flat_map(move |message| {
             let items = match message {
                 Ok(message) if message.encoded_len() > message_bytes_max => {

@@ -77,7 +77,7 @@ impl Lifecycle {
     /// Waits until the node should tell its clients to disconnect: when a drain begins, or when the
     /// node stops. During a drain, this returns after the duration `again` at the latest, so that
     /// newly connected clients are told too.
-    pub(crate) async fn wait_until_clients_should_leave(&self, again: Duration) {
+    pub async fn wait_until_clients_should_leave(&self, again: Duration) {
         if self.phase() == Phase::Draining {
             // Clients should disconnect whether the timeout expires or the node stops, so ignore
             // the result.

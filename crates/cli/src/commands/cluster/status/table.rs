@@ -20,6 +20,20 @@ fn other_cluster_warning(found: &NodeReport, cluster_id: &str) -> Option<String>
     })
 }
 
+const COLUMNS: [&str; 11] = [
+    "NODE",
+    "ROLE",
+    "SERVES",
+    "TERM",
+    "COMMITTED",
+    "APPLIED",
+    "LAG",
+    "LOG PURGED",
+    "DISK FREE",
+    "VERSION",
+    "CLIENT",
+];
+
 /// The table of the nodes, and notes below it.
 pub(super) fn status_text(all: &[NodeReport]) -> String {
     let leader = leader_status(all);
@@ -31,20 +45,7 @@ pub(super) fn status_text(all: &[NodeReport]) -> String {
         .filter(|found| !is_stale_endpoint(found, all))
         .map(|found| node_row(found, progress.unwrap_or_default()))
         .collect();
-    let head = [
-        "NODE",
-        "ROLE",
-        "SERVES",
-        "TERM",
-        "COMMITTED",
-        "APPLIED",
-        "LAG",
-        "LOG PURGED",
-        "DISK FREE",
-        "VERSION",
-        "CLIENT",
-    ];
-    let mut text = output::format_table(&head, rows);
+    let mut text = output::format_table(&COLUMNS, rows);
     let any = leader.or_else(|| all.iter().find_map(|found| found.status.as_ref().ok()));
     if let Some(status) = any {
         text.push_str(&format!("\n\ncluster {}", status.cluster_id));
