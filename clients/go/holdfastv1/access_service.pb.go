@@ -1257,9 +1257,7 @@ type ListAuditRecordsResponse struct {
 	NextPageToken string `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The position that this response reflects, for `Consistency.at_least_token`.
 	ConsistencyToken []byte `protobuf:"bytes,3,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// Whether the cluster stores new records. Earlier releases cannot read them. So after an upgrade
-	// from such a release, records are stored only once the upgrade is final
-	// (`ClusterService.FinalizeUpgrade`). Until then, only the nodes' own logs have them.
+	// Whether the cluster stores new records. Always true.
 	StoresRecords bool `protobuf:"varint,4,opt,name=stores_records,json=storesRecords,proto3" json:"stores_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -38,11 +38,6 @@ const (
 // Callers are known by the names in their certificates or tokens. Until a cluster has its first
 // rule, every caller without a token may do everything. From then on, a call whose caller lacks the
 // role is refused with ROLE_MISSING. Nodes without `tls.ca` enforce no roles.
-//
-// Nodes of earlier releases do not have this service. In a cluster that such a release created, the
-// first rule fails with UPGRADE_UNFINISHED until the upgrade is final
-// (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release without this
-// service.
 type AccessServiceClient interface {
 	// Returns the name by which the cluster knows the caller, and its roles. Every caller may call
 	// this.
@@ -51,17 +46,17 @@ type AccessServiceClient interface {
 	GetAccess(ctx context.Context, in *GetAccessRequest, opts ...grpc.CallOption) (*GetAccessResponse, error)
 	// Changes rules, all at once. The caller must still be an operator afterwards, so that a mistake
 	// cannot lock out the last operator. Another operator can take the role from it. Errors:
-	// OPERATOR_NEEDED, ETAG_MISMATCH, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// OPERATOR_NEEDED, ETAG_MISMATCH, LIMIT_EXCEEDED.
 	UpdateAccess(ctx context.Context, in *UpdateAccessRequest, opts ...grpc.CallOption) (*UpdateAccessResponse, error)
 	// Revokes a certificate of a client or a node, with or without rules. All nodes then refuse its
 	// calls with CERTIFICATE_REVOKED, also on open connections, and end its streams within about a
 	// second. Repeating the call changes nothing. Errors: CERTIFICATE_IN_USE, OPERATOR_NEEDED,
-	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// LIMIT_EXCEEDED.
 	RevokeCertificate(ctx context.Context, in *RevokeCertificateRequest, opts ...grpc.CallOption) (*RevokeCertificateResponse, error)
 	// Stops a caller's writes in all realms, with or without rules. Once this has returned, no change
 	// of an account or an item by that caller takes effect: it fails with CALLER_STOPPED, which also
 	// ends an import. The caller can still read, and use the admin port. Repeating the call changes
-	// nothing. Errors: LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// nothing. Errors: LIMIT_EXCEEDED.
 	StopCaller(ctx context.Context, in *StopCallerRequest, opts ...grpc.CallOption) (*StopCallerResponse, error)
 	// Lists records of the audit log, newest first. `AuditKind` says what the log has. Changes of
 	// accounts have their own log: ChangeService.ListAccountChanges.
@@ -150,11 +145,6 @@ func (c *accessServiceClient) ListAuditRecords(ctx context.Context, in *ListAudi
 // Callers are known by the names in their certificates or tokens. Until a cluster has its first
 // rule, every caller without a token may do everything. From then on, a call whose caller lacks the
 // role is refused with ROLE_MISSING. Nodes without `tls.ca` enforce no roles.
-//
-// Nodes of earlier releases do not have this service. In a cluster that such a release created, the
-// first rule fails with UPGRADE_UNFINISHED until the upgrade is final
-// (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release without this
-// service.
 type AccessServiceServer interface {
 	// Returns the name by which the cluster knows the caller, and its roles. Every caller may call
 	// this.
@@ -163,17 +153,17 @@ type AccessServiceServer interface {
 	GetAccess(context.Context, *GetAccessRequest) (*GetAccessResponse, error)
 	// Changes rules, all at once. The caller must still be an operator afterwards, so that a mistake
 	// cannot lock out the last operator. Another operator can take the role from it. Errors:
-	// OPERATOR_NEEDED, ETAG_MISMATCH, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// OPERATOR_NEEDED, ETAG_MISMATCH, LIMIT_EXCEEDED.
 	UpdateAccess(context.Context, *UpdateAccessRequest) (*UpdateAccessResponse, error)
 	// Revokes a certificate of a client or a node, with or without rules. All nodes then refuse its
 	// calls with CERTIFICATE_REVOKED, also on open connections, and end its streams within about a
 	// second. Repeating the call changes nothing. Errors: CERTIFICATE_IN_USE, OPERATOR_NEEDED,
-	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// LIMIT_EXCEEDED.
 	RevokeCertificate(context.Context, *RevokeCertificateRequest) (*RevokeCertificateResponse, error)
 	// Stops a caller's writes in all realms, with or without rules. Once this has returned, no change
 	// of an account or an item by that caller takes effect: it fails with CALLER_STOPPED, which also
 	// ends an import. The caller can still read, and use the admin port. Repeating the call changes
-	// nothing. Errors: LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// nothing. Errors: LIMIT_EXCEEDED.
 	StopCaller(context.Context, *StopCallerRequest) (*StopCallerResponse, error)
 	// Lists records of the audit log, newest first. `AuditKind` says what the log has. Changes of
 	// accounts have their own log: ChangeService.ListAccountChanges.

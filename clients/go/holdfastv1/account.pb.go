@@ -454,7 +454,7 @@ type Identifier struct {
 	// another number where `RealmConfig.default_phone_region` differs. INVALID_ARGUMENT if `value`
 	// cannot mean this number in any region.
 	CanonicalValue string `protobuf:"bytes,4,opt,name=canonical_value,json=canonicalValue,proto3" json:"canonical_value,omitempty"`
-	// Version of the rules that produced the canonical value. 1: those of release 0.1.0.
+	// Version of the rules that produced the canonical value. 1: the rules of the first release.
 	NormalizerVersion uint32 `protobuf:"varint,5,opt,name=normalizer_version,json=normalizerVersion,proto3" json:"normalizer_version,omitempty"`
 	// Whether this is the default identifier of its kind. An account has exactly one default for each
 	// kind of identifier it has. Unset in a request: the service keeps the current default or chooses

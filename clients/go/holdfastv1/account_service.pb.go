@@ -739,8 +739,7 @@ type LookupAccountResponse struct {
 	Account *Account `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"`
 	// The position that this response reflects, for `Consistency.at_least_token`.
 	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// The account's identifier that matched the request, with its flags and verification. Unset if
-	// the node runs release 0.1.0.
+	// The account's identifier that matched the request, with its flags and verification.
 	MatchedIdentifier *Identifier `protobuf:"bytes,3,opt,name=matched_identifier,json=matchedIdentifier,proto3" json:"matched_identifier,omitempty"`
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
@@ -2316,8 +2315,7 @@ type ImportOptions struct {
 	// importing it would undo the deletion. So is an item that is SUSPENDED but has no restrictions,
 	// because importing it would end the suspension.
 	//
-	// A resumed import must have the value it began with. A node of an older release ignores this
-	// field, so send items only if `ImportHeader.restore` is set.
+	// A resumed import must have the value it began with.
 	Restore bool `protobuf:"varint,5,opt,name=restore,proto3" json:"restore,omitempty"`
 	// With the mode MIRROR: the `generation` of the realm's `mirror`. Once the realm has another, the
 	// stream ends with REALM_MIRRORED, and none of its items takes effect any more.
@@ -2415,19 +2413,16 @@ type ImportItem struct {
 	// account has is not replaced.
 	//
 	// The caller needs a role that may call AddCredential. Otherwise the stream ends with
-	// ROLE_MISSING, and during an upgrade with UPGRADE_UNFINISHED. A node of an older release ignores
-	// this field, so use it only if `ImportHeader.credentials` is set.
+	// ROLE_MISSING.
 	Credentials []*Credential `protobuf:"bytes,4,rep,name=credentials,proto3" json:"credentials,omitempty"`
 	// Credentials, logins and consents as an export has them, in place of `credentials`. Not with the
-	// modes UPSERT and PATCH. A node of an older release ignores this field, so use it only if
-	// `ImportHeader.secrets` is set.
+	// modes UPSERT and PATCH.
 	Secrets *AccountSecrets `protobuf:"bytes,5,opt,name=secrets,proto3" json:"secrets,omitempty"`
 	// Only with the modes MIRROR and COMPARE. If it is set, the item needs only `index` and
 	// `account_id`. If there is no such account, it is skipped.
 	SourceRow SourceRow `protobuf:"varint,6,opt,name=source_row,json=sourceRow,proto3,enum=holdfast.v1.SourceRow" json:"source_row,omitempty"`
 	// With the modes UPSERT and PATCH: if set, the account must exist and have this etag. Otherwise
-	// the item is rejected with ACCOUNT_NOT_FOUND or ETAG_MISMATCH. A node of an older release
-	// ignores this field and the next, so use them only if `ImportHeader.edits` is set.
+	// the item is rejected with ACCOUNT_NOT_FOUND or ETAG_MISMATCH.
 	Etag string `protobuf:"bytes,7,opt,name=etag,proto3" json:"etag,omitempty"`
 	// With the mode PATCH: the names of attributes to remove. They need not exist.
 	RemoveAttributes []string `protobuf:"bytes,8,rep,name=remove_attributes,json=removeAttributes,proto3" json:"remove_attributes,omitempty"`
@@ -2630,10 +2625,9 @@ type ImportHeader struct {
 	Restore bool `protobuf:"varint,2,opt,name=restore,proto3" json:"restore,omitempty"`
 	// Whether this node stores `ImportItem.credentials`.
 	Credentials bool `protobuf:"varint,3,opt,name=credentials,proto3" json:"credentials,omitempty"`
-	// Whether the cluster stores `ImportItem.secrets`. It does not until an upgrade is final.
+	// Whether the cluster stores `ImportItem.secrets`. Always true.
 	Secrets bool `protobuf:"varint,4,opt,name=secrets,proto3" json:"secrets,omitempty"`
-	// Whether the cluster obeys `ImportItem.etag` and `ImportItem.remove_attributes`. It does not
-	// until an upgrade is final.
+	// Whether the cluster obeys `ImportItem.etag` and `ImportItem.remove_attributes`. Always true.
 	Edits         bool `protobuf:"varint,5,opt,name=edits,proto3" json:"edits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2885,8 +2879,7 @@ type ExportAccountsRequest struct {
 	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,4,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	// Actor and reason, for the audit log.
 	Context *RequestContext `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
-	// Whether to export `ExportBatch.secrets`. That needs the role MOVER, too. A node of an older
-	// release ignores this field, so look at `ExportHeader.secrets`.
+	// Whether to export `ExportBatch.secrets`. That needs the role MOVER, too.
 	IncludeSecrets bool `protobuf:"varint,6,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

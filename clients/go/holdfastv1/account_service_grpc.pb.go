@@ -68,7 +68,7 @@ type AccountServiceClient interface {
 	UpdateAccount(ctx context.Context, in *UpdateAccountRequest, opts ...grpc.CallOption) (*UpdateAccountResponse, error)
 	// Adds, removes and replaces identifiers of an account atomically, and moves identifiers to it
 	// from other accounts. Errors: those of UpdateAccount, IDENTIFIER_UNAVAILABLE,
-	// IDENTIFIER_NOT_FOUND, and for moves UPGRADE_UNFINISHED.
+	// IDENTIFIER_NOT_FOUND.
 	ChangeIdentifiers(ctx context.Context, in *ChangeIdentifiersRequest, opts ...grpc.CallOption) (*ChangeIdentifiersResponse, error)
 	// Requests the deletion of an account. It is purged after `RealmConfig.deletion_grace`, and until
 	// then UndeleteAccount restores it. Its identifiers stay reserved. Errors: ACCOUNT_NOT_FOUND,
@@ -307,7 +307,7 @@ type AccountServiceServer interface {
 	UpdateAccount(context.Context, *UpdateAccountRequest) (*UpdateAccountResponse, error)
 	// Adds, removes and replaces identifiers of an account atomically, and moves identifiers to it
 	// from other accounts. Errors: those of UpdateAccount, IDENTIFIER_UNAVAILABLE,
-	// IDENTIFIER_NOT_FOUND, and for moves UPGRADE_UNFINISHED.
+	// IDENTIFIER_NOT_FOUND.
 	ChangeIdentifiers(context.Context, *ChangeIdentifiersRequest) (*ChangeIdentifiersResponse, error)
 	// Requests the deletion of an account. It is purged after `RealmConfig.deletion_grace`, and until
 	// then UndeleteAccount restores it. Its identifiers stay reserved. Errors: ACCOUNT_NOT_FOUND,

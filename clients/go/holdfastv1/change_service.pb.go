@@ -165,7 +165,7 @@ type WatchAccountsRequest struct {
 	// them in `kinds` or `fields` implies this. A snapshot has no items: use ListItems.
 	IncludeItems bool `protobuf:"varint,12,opt,name=include_items,json=includeItems,proto3" json:"include_items,omitempty"`
 	// Whether each change comes with `AccountChange.secrets`. That needs `include_accounts`, and the
-	// role MOVER, too. A node of an older release leaves them unset.
+	// role MOVER, too.
 	IncludeSecrets bool `protobuf:"varint,13,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -495,14 +495,14 @@ type AccountChange struct {
 	OtherAccount string `protobuf:"bytes,10,opt,name=other_account,json=otherAccount,proto3" json:"other_account,omitempty"`
 	// The caller that made the change: the name in its certificate, or `holdfast` for a change that
 	// Holdfast makes by itself. Unlike `context.actor`, a caller with a certificate cannot choose it.
-	// Empty for changes that a release before 0.3.0 made.
+	// Empty for changes that an old release stored without it.
 	Caller string `protobuf:"bytes,11,opt,name=caller,proto3" json:"caller,omitempty"`
 	// For ITEMS_CHANGED: the items. Empty once the account is purged or merged.
 	Items []*ItemChange `protobuf:"bytes,12,rep,name=items,proto3" json:"items,omitempty"`
 	// With `WatchAccountsRequest.include_secrets`: those of `account`, as of the same moment.
 	Secrets *AccountSecrets `protobuf:"bytes,13,opt,name=secrets,proto3" json:"secrets,omitempty"`
-	// The `import_id` of the import that made the change. Empty for other changes, and for those
-	// before the upgrade to release 0.4.0 was final.
+	// The `import_id` of the import that made the change. Empty for other changes, and for those that
+	// an old release stored without it.
 	ImportId      string `protobuf:"bytes,14,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -30,7 +30,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Reads the change log: what happened to which account, when, by whom and why. Served on the client
-// port of every node. Nodes of release 0.1.0 do not have this service; use another node.
+// port of every node.
 //
 // Changes are kept for `RealmConfig.change_retention`, and up to
 // `RealmConfig.change_log_bytes_max`. They name the changed fields and hold no old or new values.
@@ -94,7 +94,7 @@ func (c *changeServiceClient) ListAccountChanges(ctx context.Context, in *ListAc
 // for forward compatibility.
 //
 // Reads the change log: what happened to which account, when, by whom and why. Served on the client
-// port of every node. Nodes of release 0.1.0 do not have this service; use another node.
+// port of every node.
 //
 // Changes are kept for `RealmConfig.change_retention`, and up to
 // `RealmConfig.change_log_bytes_max`. They name the changed fields and hold no old or new values.

@@ -215,6 +215,9 @@ const (
 	// The node cannot read the keys of an issuer of tokens. The keys that it knows stay in use until
 	// it restarts.
 	AlarmKind_ALARM_KIND_ISSUER_KEYS_UNREADABLE AlarmKind = 26
+	// The cluster's feature level is too low for the node's release, so the node does not serve. A
+	// rolling upgrade works only from the previous release.
+	AlarmKind_ALARM_KIND_UPGRADE_NEEDS_FULL_STOP AlarmKind = 27
 )
 
 // Enum value maps for AlarmKind.
@@ -247,6 +250,7 @@ var (
 		24: "ALARM_KIND_CLOCK_LEAPT",
 		25: "ALARM_KIND_CLUSTER_REPLACED",
 		26: "ALARM_KIND_ISSUER_KEYS_UNREADABLE",
+		27: "ALARM_KIND_UPGRADE_NEEDS_FULL_STOP",
 	}
 	AlarmKind_value = map[string]int32{
 		"ALARM_KIND_UNSPECIFIED":                0,
@@ -276,6 +280,7 @@ var (
 		"ALARM_KIND_CLOCK_LEAPT":                24,
 		"ALARM_KIND_CLUSTER_REPLACED":           25,
 		"ALARM_KIND_ISSUER_KEYS_UNREADABLE":     26,
+		"ALARM_KIND_UPGRADE_NEEDS_FULL_STOP":    27,
 	}
 )
 
@@ -723,7 +728,7 @@ type NodeStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its node id.
 	NodeId uint64 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Version of the program, such as `0.3.0`. Release 0.2.0 reports `0.1.0`.
+	// Version of the program, as MAJOR.MINOR.PATCH.
 	Version string `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
 	// The highest feature level this program supports.
 	SupportedFeatureLevel uint32 `protobuf:"varint,3,opt,name=supported_feature_level,json=supportedFeatureLevel,proto3" json:"supported_feature_level,omitempty"`
@@ -746,7 +751,7 @@ type NodeStatus struct {
 	// The latest point in time that can be restored from scheduled backups, as far as this node
 	// knows. Unset: it knows of no archived log.
 	LogArchiveTime *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=log_archive_time,json=logArchiveTime,proto3" json:"log_archive_time,omitempty"`
-	// The state of its erasure compactions and of its keys. Unset in releases before 0.3.0.
+	// The state of its erasure compactions and of its keys.
 	Privacy *NodePrivacy `protobuf:"bytes,13,opt,name=privacy,proto3" json:"privacy,omitempty"`
 	// Its background tasks. Tasks that run only on the leader are listed only there.
 	Duties []*DutyStatus `protobuf:"bytes,14,rep,name=duties,proto3" json:"duties,omitempty"`
@@ -3395,7 +3400,7 @@ type StateHeader struct {
 	ClusterId string `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// The node that responds.
 	NodeId uint64 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	// Version of its program, such as `0.3.0`.
+	// Version of its program, as MAJOR.MINOR.PATCH.
 	Version string `protobuf:"bytes,3,opt,name=version,proto3" json:"version,omitempty"`
 	// The shard.
 	Shard uint32 `protobuf:"varint,4,opt,name=shard,proto3" json:"shard,omitempty"`
@@ -3415,7 +3420,6 @@ type StateHeader struct {
 	// The name under which the node keeps this state, a UUID. Empty: it does not keep it.
 	KeptState string `protobuf:"bytes,11,opt,name=kept_state,json=keptState,proto3" json:"kept_state,omitempty"`
 	// The root key that the secrets of this state need, for people. Empty: they are not sealed.
-	// Unset: the node has a release before 0.4.0.
 	RootKey       *string `protobuf:"bytes,12,opt,name=root_key,json=rootKey,proto3,oneof" json:"root_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5224,7 +5228,7 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x16SERVING_STATE_STARTING\x10\x01\x12\x19\n" +
 	"\x15SERVING_STATE_SERVING\x10\x02\x12\x1a\n" +
 	"\x16SERVING_STATE_DRAINING\x10\x03\x12\x1b\n" +
-	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xd6\x06\n" +
+	"\x17SERVING_STATE_NO_QUORUM\x10\x04*\xfe\x06\n" +
 	"\tAlarmKind\x12\x1a\n" +
 	"\x16ALARM_KIND_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14ALARM_KIND_DISK_FULL\x10\x01\x12\x18\n" +
@@ -5253,7 +5257,8 @@ const file_holdfast_v1_cluster_service_proto_rawDesc = "" +
 	"\x15ALARM_KIND_DUTY_STUCK\x10\x17\x12\x1a\n" +
 	"\x16ALARM_KIND_CLOCK_LEAPT\x10\x18\x12\x1f\n" +
 	"\x1bALARM_KIND_CLUSTER_REPLACED\x10\x19\x12%\n" +
-	"!ALARM_KIND_ISSUER_KEYS_UNREADABLE\x10\x1a*\xb1\x01\n" +
+	"!ALARM_KIND_ISSUER_KEYS_UNREADABLE\x10\x1a\x12&\n" +
+	"\"ALARM_KIND_UPGRADE_NEEDS_FULL_STOP\x10\x1b*\xb1\x01\n" +
 	"\vReplicaRole\x12\x1c\n" +
 	"\x18REPLICA_ROLE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13REPLICA_ROLE_LEADER\x10\x01\x12\x19\n" +

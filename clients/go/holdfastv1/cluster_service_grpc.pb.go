@@ -111,8 +111,7 @@ type ClusterServiceClient interface {
 	// Says that the nodes' clocks are right, which ends the alarm CLOCK_LEAPT. If they are ahead of
 	// the cluster's time, it follows them, and all that was held back takes effect. That cannot be
 	// undone. If they are behind, the cluster's time is set back. Repeating the call has no further
-	// effect. Errors: INVALID_FIELD if `time` differs from the leader's clock by more than a minute,
-	// UPGRADE_UNFINISHED if the time must be set back.
+	// effect. Errors: INVALID_FIELD if `time` differs from the leader's clock by more than a minute.
 	ConfirmTime(ctx context.Context, in *ConfirmTimeRequest, opts ...grpc.CallOption) (*ConfirmTimeResponse, error)
 	// Makes this node flush its state, as it does periodically by itself. Responds once everything
 	// that was applied before the call is flushed. Soon afterwards the node purges the part of the
@@ -397,8 +396,7 @@ type ClusterServiceServer interface {
 	// Says that the nodes' clocks are right, which ends the alarm CLOCK_LEAPT. If they are ahead of
 	// the cluster's time, it follows them, and all that was held back takes effect. That cannot be
 	// undone. If they are behind, the cluster's time is set back. Repeating the call has no further
-	// effect. Errors: INVALID_FIELD if `time` differs from the leader's clock by more than a minute,
-	// UPGRADE_UNFINISHED if the time must be set back.
+	// effect. Errors: INVALID_FIELD if `time` differs from the leader's clock by more than a minute.
 	ConfirmTime(context.Context, *ConfirmTimeRequest) (*ConfirmTimeResponse, error)
 	// Makes this node flush its state, as it does periodically by itself. Responds once everything
 	// that was applied before the call is flushed. Soon afterwards the node purges the part of the

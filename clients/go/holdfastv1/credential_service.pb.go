@@ -876,14 +876,12 @@ type AddCredentialRequest struct {
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
-	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
-	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
+	// If set, the etag that the account must have. Errors: ETAG_MISMATCH.
 	AccountEtag string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
 	// The session of a person who adds their own credential.
 	KeptSession *KeptSession `protobuf:"bytes,6,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	// Also end the account's sessions, apart from `kept_session`. Set it for a first password, since
-	// a stranger may have logged in another way. It has no effect until the upgrade to 0.7.0 is
-	// final.
+	// a stranger may have logged in another way.
 	EndSessions   bool `protobuf:"varint,7,opt,name=end_sessions,json=endSessions,proto3" json:"end_sessions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1053,7 +1051,7 @@ type ReplaceCredentialRequest struct {
 	Context *RequestContext `protobuf:"bytes,6,opt,name=context,proto3" json:"context,omitempty"`
 	// The new value is only another hash of the same password, as after a login with outdated
 	// parameters. It ends no session and no code, and keeps `last_use_time`. Needs `etag`. Set it
-	// only if the login record has a `session_stamp`. Errors: UPGRADE_UNFINISHED.
+	// only if the login record has a `session_stamp`.
 	SamePassword bool `protobuf:"varint,7,opt,name=same_password,json=samePassword,proto3" json:"same_password,omitempty"`
 	// A session that stays, for a person who changes their own password.
 	KeptSession   *KeptSession `protobuf:"bytes,8,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
@@ -1147,9 +1145,9 @@ func (x *ReplaceCredentialRequest) GetKeptSession() *KeptSession {
 	return nil
 }
 
-// The one session of an account that a change does not end. It gets a new etag.
-// Unless it is `required`, a change of credentials takes effect even if the account does not have
-// it. Errors: ITEMS_MOVING, UPGRADE_UNFINISHED.
+// The one session of an account that a change does not end. It gets a new etag. Unless it is
+// `required`, a change of credentials takes effect even if the account does not have it. Errors:
+// ITEMS_MOVING.
 type KeptSession struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A collection with `sessions`.
@@ -1157,9 +1155,7 @@ type KeptSession struct {
 	// The session's key.
 	Key string `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	// The change fails with ITEM_NOT_FOUND unless the session is valid at that moment. So a thief's
-	// request cannot overwrite the owner's reset. It is refused until the upgrade to 0.7.0 is final,
-	// but a node of an earlier release ignores it. So set it only after a check has returned a
-	// `Session.id`.
+	// request cannot overwrite the owner's reset.
 	Required      bool `protobuf:"varint,3,opt,name=required,proto3" json:"required,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1293,8 +1289,7 @@ type RevokeCredentialRequest struct {
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
-	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
-	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
+	// If set, the etag that the account must have. Errors: ETAG_MISMATCH.
 	AccountEtag string `protobuf:"bytes,5,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
 	// A session that stays, for a person who removes their own credential.
 	KeptSession   *KeptSession `protobuf:"bytes,6,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
@@ -1701,8 +1696,7 @@ type GetLoginRecordResponse struct {
 	// If the state is MERGED: the account that has taken over, with its credentials.
 	MergedInto string `protobuf:"bytes,9,opt,name=merged_into,json=mergedInto,proto3" json:"merged_into,omitempty"`
 	// An opaque text that changes whenever the account's sessions end. A new session needs it.
-	// Compare it only for equality. It is empty until the upgrade to 0.6.0 is final, and an empty one
-	// matches nothing.
+	// Compare it only for equality. An empty one matches nothing.
 	SessionStamp  string `protobuf:"bytes,10,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

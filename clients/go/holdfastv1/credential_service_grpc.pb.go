@@ -35,10 +35,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Stores the credentials that a login service checks. Holdfast itself does not verify logins.
-// Served on the client port of every node. Nodes of earlier releases do not have this service. In a
-// cluster that such a release created, changes fail with UPGRADE_UNFINISHED until the upgrade is
-// final (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release
-// without this service.
+// Served on the client port of every node.
 //
 // Only GetLoginRecord and `AccountSecrets` have secrets. They are not part of accounts, logs and
 // metrics. An export has credentials only on request. A backup always has them, with the whole
@@ -49,14 +46,14 @@ const (
 type CredentialServiceClient interface {
 	// Adds a credential to an account. An account has at most 32, among them one password hash and
 	// one set of recovery codes. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending), CREDENTIAL_EXISTS, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// deletion is pending), CREDENTIAL_EXISTS, LIMIT_EXCEEDED.
 	AddCredential(ctx context.Context, in *AddCredentialRequest, opts ...grpc.CallOption) (*AddCredentialResponse, error)
 	// Replaces a credential, such as a password hash after a login with outdated parameters. Errors:
 	// those of AddCredential, CREDENTIAL_NOT_FOUND, ETAG_MISMATCH, CREDENTIAL_USED (the counter of a
 	// passkey would go back).
 	ReplaceCredential(ctx context.Context, in *ReplaceCredentialRequest, opts ...grpc.CallOption) (*ReplaceCredentialResponse, error)
 	// Removes a credential permanently. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS,
-	// CREDENTIAL_NOT_FOUND, UPGRADE_UNFINISHED.
+	// CREDENTIAL_NOT_FOUND.
 	RevokeCredential(ctx context.Context, in *RevokeCredentialRequest, opts ...grpc.CallOption) (*RevokeCredentialResponse, error)
 	// Lists the credentials of an account without their secrets. Errors: ACCOUNT_NOT_FOUND,
 	// ACCOUNT_PURGED.
@@ -65,20 +62,19 @@ type CredentialServiceClient interface {
 	// state, and its credentials with their secrets. Finds only identifiers that may be used to log
 	// in. A caller can name the account instead, for example to renew a session, or a passkey.
 	// Errors: IDENTIFIER_NOT_FOUND; for a named account ACCOUNT_NOT_FOUND and ACCOUNT_PURGED; for a
-	// passkey CREDENTIAL_NOT_FOUND, UPGRADE_UNFINISHED and INDEX_NOT_READY.
+	// passkey CREDENTIAL_NOT_FOUND and INDEX_NOT_READY.
 	GetLoginRecord(ctx context.Context, in *GetLoginRecordRequest, opts ...grpc.CallOption) (*GetLoginRecordResponse, error)
 	// Records a login that the caller has verified, or that has failed. The account keeps its
 	// revision and its etag, and there is no entry in the change log. The exception is a failure
 	// after which `RealmConfig.login_failures_max` restricts the account. Errors: ACCOUNT_NOT_FOUND,
 	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge), CREDENTIAL_NOT_FOUND, CREDENTIAL_USED,
-	// ETAG_MISMATCH, UPGRADE_UNFINISHED.
+	// ETAG_MISMATCH.
 	RecordLogin(ctx context.Context, in *RecordLoginRequest, opts ...grpc.CallOption) (*RecordLoginResponse, error)
 	// Records a login like RecordLogin, and stores its session like PutItem, as one change. A failed
 	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
 	// nothing is counted, used up or stored. The caller must be allowed to write the session's
 	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
-	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED. Nodes before
-	// release 0.5.0 answer UNIMPLEMENTED.
+	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED.
 	CompleteLogin(ctx context.Context, in *CompleteLoginRequest, opts ...grpc.CallOption) (*CompleteLoginResponse, error)
 }
 
@@ -165,10 +161,7 @@ func (c *credentialServiceClient) CompleteLogin(ctx context.Context, in *Complet
 // for forward compatibility.
 //
 // Stores the credentials that a login service checks. Holdfast itself does not verify logins.
-// Served on the client port of every node. Nodes of earlier releases do not have this service. In a
-// cluster that such a release created, changes fail with UPGRADE_UNFINISHED until the upgrade is
-// final (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release
-// without this service.
+// Served on the client port of every node.
 //
 // Only GetLoginRecord and `AccountSecrets` have secrets. They are not part of accounts, logs and
 // metrics. An export has credentials only on request. A backup always has them, with the whole
@@ -179,14 +172,14 @@ func (c *credentialServiceClient) CompleteLogin(ctx context.Context, in *Complet
 type CredentialServiceServer interface {
 	// Adds a credential to an account. An account has at most 32, among them one password hash and
 	// one set of recovery codes. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending), CREDENTIAL_EXISTS, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// deletion is pending), CREDENTIAL_EXISTS, LIMIT_EXCEEDED.
 	AddCredential(context.Context, *AddCredentialRequest) (*AddCredentialResponse, error)
 	// Replaces a credential, such as a password hash after a login with outdated parameters. Errors:
 	// those of AddCredential, CREDENTIAL_NOT_FOUND, ETAG_MISMATCH, CREDENTIAL_USED (the counter of a
 	// passkey would go back).
 	ReplaceCredential(context.Context, *ReplaceCredentialRequest) (*ReplaceCredentialResponse, error)
 	// Removes a credential permanently. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS,
-	// CREDENTIAL_NOT_FOUND, UPGRADE_UNFINISHED.
+	// CREDENTIAL_NOT_FOUND.
 	RevokeCredential(context.Context, *RevokeCredentialRequest) (*RevokeCredentialResponse, error)
 	// Lists the credentials of an account without their secrets. Errors: ACCOUNT_NOT_FOUND,
 	// ACCOUNT_PURGED.
@@ -195,20 +188,19 @@ type CredentialServiceServer interface {
 	// state, and its credentials with their secrets. Finds only identifiers that may be used to log
 	// in. A caller can name the account instead, for example to renew a session, or a passkey.
 	// Errors: IDENTIFIER_NOT_FOUND; for a named account ACCOUNT_NOT_FOUND and ACCOUNT_PURGED; for a
-	// passkey CREDENTIAL_NOT_FOUND, UPGRADE_UNFINISHED and INDEX_NOT_READY.
+	// passkey CREDENTIAL_NOT_FOUND and INDEX_NOT_READY.
 	GetLoginRecord(context.Context, *GetLoginRecordRequest) (*GetLoginRecordResponse, error)
 	// Records a login that the caller has verified, or that has failed. The account keeps its
 	// revision and its etag, and there is no entry in the change log. The exception is a failure
 	// after which `RealmConfig.login_failures_max` restricts the account. Errors: ACCOUNT_NOT_FOUND,
 	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge), CREDENTIAL_NOT_FOUND, CREDENTIAL_USED,
-	// ETAG_MISMATCH, UPGRADE_UNFINISHED.
+	// ETAG_MISMATCH.
 	RecordLogin(context.Context, *RecordLoginRequest) (*RecordLoginResponse, error)
 	// Records a login like RecordLogin, and stores its session like PutItem, as one change. A failed
 	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
 	// nothing is counted, used up or stored. The caller must be allowed to write the session's
 	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
-	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED. Nodes before
-	// release 0.5.0 answer UNIMPLEMENTED.
+	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED.
 	CompleteLogin(context.Context, *CompleteLoginRequest) (*CompleteLoginResponse, error)
 	mustEmbedUnimplementedCredentialServiceServer()
 }

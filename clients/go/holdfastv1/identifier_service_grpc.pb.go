@@ -33,11 +33,6 @@ const (
 //
 // Releases identifiers from quarantine, and verifies them with codes. Served on the client port of
 // every node. `AccountService.ChangeIdentifiers` adds, removes, replaces and moves identifiers.
-//
-// Nodes of earlier releases do not have this service. In a cluster that such a release created,
-// changes fail with UPGRADE_UNFINISHED until the upgrade is final
-// (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release without this
-// service.
 type IdentifierServiceClient interface {
 	// Says whether an identifier is free, taken or in quarantine, and whose it is or was.
 	//
@@ -48,20 +43,19 @@ type IdentifierServiceClient interface {
 	// Ends the quarantine of an identifier early, so that any account can take it. `context.reason`
 	// is required. The account to which the identifier belonged gets a new revision and an entry in
 	// the change log, even if it was purged. Errors: ACCOUNT_NOT_FOUND, IDENTIFIER_NOT_FOUND (no
-	// identifier of this account is in quarantine under this value), UPGRADE_UNFINISHED.
+	// identifier of this account is in quarantine under this value).
 	ReleaseIdentifier(ctx context.Context, in *ReleaseIdentifierRequest, opts ...grpc.CallOption) (*ReleaseIdentifierResponse, error)
 	// Creates a code with which an identifier of an account can be verified. Send the code to the
 	// identifier, for example as part of a link. Holdfast stores only its hash. Errors:
 	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, but for RETURN),
-	// IDENTIFIER_NOT_FOUND, UPGRADE_UNFINISHED.
+	// IDENTIFIER_NOT_FOUND.
 	CreateVerificationCode(ctx context.Context, in *CreateVerificationCodeRequest, opts ...grpc.CallOption) (*CreateVerificationCodeResponse, error)
 	// Verifies the identifier for which a code was created, and carries out its purpose in the same
 	// change. A code works once, and ends the other codes of its purpose. Errors: ACCOUNT_NOT_FOUND,
-	// ACCOUNT_PURGED, STATE_FORBIDS (as for creating it), VERIFICATION_CODE_NOT_FOUND (also
-	// for another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that
-	// has ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the
-	// identifier any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier),
-	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// ACCOUNT_PURGED, STATE_FORBIDS (as for creating it), VERIFICATION_CODE_NOT_FOUND (also for
+	// another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that has
+	// ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the identifier
+	// any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier), LIMIT_EXCEEDED.
 	RedeemVerificationCode(ctx context.Context, in *RedeemVerificationCodeRequest, opts ...grpc.CallOption) (*RedeemVerificationCodeResponse, error)
 }
 
@@ -119,11 +113,6 @@ func (c *identifierServiceClient) RedeemVerificationCode(ctx context.Context, in
 //
 // Releases identifiers from quarantine, and verifies them with codes. Served on the client port of
 // every node. `AccountService.ChangeIdentifiers` adds, removes, replaces and moves identifiers.
-//
-// Nodes of earlier releases do not have this service. In a cluster that such a release created,
-// changes fail with UPGRADE_UNFINISHED until the upgrade is final
-// (`ClusterService.FinalizeUpgrade`). From then on, no member can go back to a release without this
-// service.
 type IdentifierServiceServer interface {
 	// Says whether an identifier is free, taken or in quarantine, and whose it is or was.
 	//
@@ -134,20 +123,19 @@ type IdentifierServiceServer interface {
 	// Ends the quarantine of an identifier early, so that any account can take it. `context.reason`
 	// is required. The account to which the identifier belonged gets a new revision and an entry in
 	// the change log, even if it was purged. Errors: ACCOUNT_NOT_FOUND, IDENTIFIER_NOT_FOUND (no
-	// identifier of this account is in quarantine under this value), UPGRADE_UNFINISHED.
+	// identifier of this account is in quarantine under this value).
 	ReleaseIdentifier(context.Context, *ReleaseIdentifierRequest) (*ReleaseIdentifierResponse, error)
 	// Creates a code with which an identifier of an account can be verified. Send the code to the
 	// identifier, for example as part of a link. Holdfast stores only its hash. Errors:
 	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, but for RETURN),
-	// IDENTIFIER_NOT_FOUND, UPGRADE_UNFINISHED.
+	// IDENTIFIER_NOT_FOUND.
 	CreateVerificationCode(context.Context, *CreateVerificationCodeRequest) (*CreateVerificationCodeResponse, error)
 	// Verifies the identifier for which a code was created, and carries out its purpose in the same
 	// change. A code works once, and ends the other codes of its purpose. Errors: ACCOUNT_NOT_FOUND,
-	// ACCOUNT_PURGED, STATE_FORBIDS (as for creating it), VERIFICATION_CODE_NOT_FOUND (also
-	// for another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that
-	// has ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the
-	// identifier any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier),
-	// LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// ACCOUNT_PURGED, STATE_FORBIDS (as for creating it), VERIFICATION_CODE_NOT_FOUND (also for
+	// another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that has
+	// ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the identifier
+	// any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier), LIMIT_EXCEEDED.
 	RedeemVerificationCode(context.Context, *RedeemVerificationCodeRequest) (*RedeemVerificationCodeResponse, error)
 	mustEmbedUnimplementedIdentifierServiceServer()
 }

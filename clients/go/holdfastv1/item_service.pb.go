@@ -46,7 +46,7 @@ type Item struct {
 	UpdateTime *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=update_time,json=updateTime,proto3" json:"update_time,omitempty"`
 	// From this time on, the item is absent. Unset: never.
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
-	// Set when a session is read. Releases before 0.7.0 leave it out.
+	// Set when a session is read.
 	Session       *Session `protobuf:"bytes,7,opt,name=session,proto3" json:"session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -164,7 +164,7 @@ func (*Item_Json) isItem_Value() {}
 type Session struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Stays the same when the session gets a new key. It cannot be used to authenticate, so a page
-	// may show it. This and `start_time` are unset until the upgrade to 0.7.0 is final.
+	// may show it.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// When the person logged in. `Collection.ttl_max` counts from here.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
@@ -358,7 +358,6 @@ type LookupItemRequest struct {
 	// How fresh the response must be. Unset: linearizable.
 	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// The fields of the account to return in `account`, as in GetAccountRequest. Unset: none.
-	// Errors: UPGRADE_UNFINISHED.
 	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -696,8 +695,7 @@ type ListItemsRequest struct {
 	PageToken string `protobuf:"bytes,4,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// How fresh each page must be. Unset: linearizable.
 	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
-	// Only items with this key or a greater one. `parent` must then name one collection. Releases
-	// before 0.5.0 ignore this and the following fields.
+	// Only items with this key or a greater one. `parent` must then name one collection.
 	StartKey string `protobuf:"bytes,6,opt,name=start_key,json=startKey,proto3" json:"start_key,omitempty"`
 	// Only items with a key less than this one. `parent` must then name one collection.
 	EndKey string `protobuf:"bytes,7,opt,name=end_key,json=endKey,proto3" json:"end_key,omitempty"`
@@ -2207,7 +2205,7 @@ type ItemWrite struct {
 	// As in PutItem. Only with `data` or `json`.
 	SessionStamp string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	// The new session is that of a login, as in CompleteLogin. See `Collection.evict_oldest`. Only
-	// with `session_stamp`. Errors: UPGRADE_UNFINISHED.
+	// with `session_stamp`.
 	IsLogin       bool `protobuf:"varint,12,opt,name=is_login,json=isLogin,proto3" json:"is_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

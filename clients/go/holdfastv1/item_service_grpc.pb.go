@@ -110,10 +110,9 @@ type ItemServiceClient interface {
 	SlideSession(ctx context.Context, in *SlideSessionRequest, opts ...grpc.CallOption) (*SlideSessionResponse, error)
 	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
 	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
-	// STORAGE_SHARE_USED, UPGRADE_UNFINISHED.
+	// STORAGE_SHARE_USED.
 	RotateSession(ctx context.Context, in *RotateSessionRequest, opts ...grpc.CallOption) (*RotateSessionResponse, error)
-	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION,
-	// UPGRADE_UNFINISHED.
+	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION.
 	EndSession(ctx context.Context, in *EndSessionRequest, opts ...grpc.CallOption) (*EndSessionResponse, error)
 	// Reads the rules of one collection. The caller must be allowed to read or to write it.
 	GetCollection(ctx context.Context, in *GetCollectionRequest, opts ...grpc.CallOption) (*GetCollectionResponse, error)
@@ -358,10 +357,9 @@ type ItemServiceServer interface {
 	SlideSession(context.Context, *SlideSessionRequest) (*SlideSessionResponse, error)
 	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
 	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
-	// STORAGE_SHARE_USED, UPGRADE_UNFINISHED.
+	// STORAGE_SHARE_USED.
 	RotateSession(context.Context, *RotateSessionRequest) (*RotateSessionResponse, error)
-	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION,
-	// UPGRADE_UNFINISHED.
+	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION.
 	EndSession(context.Context, *EndSessionRequest) (*EndSessionResponse, error)
 	// Reads the rules of one collection. The caller must be allowed to read or to write it.
 	GetCollection(context.Context, *GetCollectionRequest) (*GetCollectionResponse, error)

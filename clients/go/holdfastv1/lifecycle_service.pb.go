@@ -52,8 +52,7 @@ type AddRestrictionRequest struct {
 	Context *RequestContext `protobuf:"bytes,7,opt,name=context,proto3" json:"context,omitempty"`
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
 	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,8,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
-	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
-	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
+	// If set, the etag that the account must have. Errors: ETAG_MISMATCH.
 	Etag          string `protobuf:"bytes,9,opt,name=etag,proto3" json:"etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -259,8 +258,7 @@ type RemoveRestrictionRequest struct {
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
 	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
-	// If set, the etag that the account must have. Errors: ETAG_MISMATCH, UPGRADE_UNFINISHED. A node
-	// of a release before 0.4.0 ignores it, so use it only once that upgrade is final.
+	// If set, the etag that the account must have. Errors: ETAG_MISMATCH.
 	Etag          string `protobuf:"bytes,6,opt,name=etag,proto3" json:"etag,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1267,8 +1265,8 @@ type EndSessionsRequest struct {
 	RequestId string `protobuf:"bytes,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
-	// The one session that goes on, for "log out all other devices". If the account does not have
-	// it, the request fails with ITEM_NOT_FOUND, and ends nothing. Releases before 0.7.0 ignore it.
+	// The one session that goes on, for "log out all other devices". If the account does not have it,
+	// the request fails with ITEM_NOT_FOUND, and ends nothing.
 	KeptSession   *KeptSession `protobuf:"bytes,4,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1339,7 +1337,7 @@ type EndSessionsResponse struct {
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,2,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// Only the collections of accounts. Releases before 0.7.0 leave it out.
+	// Only the collections of accounts.
 	Reach         *SessionReach `protobuf:"bytes,3,opt,name=reach,proto3" json:"reach,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

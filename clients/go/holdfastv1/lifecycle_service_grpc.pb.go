@@ -37,41 +37,36 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Restricts, keeps, erases and merges accounts. Served on the client port of every node. Nodes of
-// earlier releases do not have this service. In a cluster that such a release created, changes fail
-// with UPGRADE_UNFINISHED until the upgrade is final (`ClusterService.FinalizeUpgrade`). From then
-// on, no member can go back to a release without this service.
+// Restricts, keeps, erases and merges accounts. Served on the client port of every node.
 type LifecycleServiceClient interface {
 	// Adds one restriction to an account, which suspends it. If the account already has a restriction
 	// with this code, that restriction gets the new end, case and actor, and keeps its `create_time`.
 	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, unless
-	// `etag` is set), LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// `etag` is set), LIMIT_EXCEEDED.
 	AddRestriction(ctx context.Context, in *AddRestrictionRequest, opts ...grpc.CallOption) (*AddRestrictionResponse, error)
 	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND, UPGRADE_UNFINISHED.
+	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND.
 	RemoveRestriction(ctx context.Context, in *RemoveRestrictionRequest, opts ...grpc.CallOption) (*RemoveRestrictionResponse, error)
 	// Keeps an account from being purged until the hold is lifted, also if its deletion is pending.
 	// An account can be held for at most 32 cases. A second hold for the same case replaces the
 	// first. The account can still change, but its values of this moment are kept (GetHeldAccount).
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, LIMIT_EXCEEDED.
 	PlaceLegalHold(ctx context.Context, in *PlaceLegalHoldRequest, opts ...grpc.CallOption) (*PlaceLegalHoldResponse, error)
 	// Reads an account as it was when it was first held for a case, without its credentials. A hold
-	// that is older than the end of an upgrade from 0.2.0 has the values of that moment, and a
-	// restored one those of its import. Errors: ACCOUNT_NOT_FOUND, LEGAL_HOLD_NOT_FOUND.
+	// from a release that kept no copies has the values at the upgrade, and a restored one those of
+	// its import. Errors: ACCOUNT_NOT_FOUND, LEGAL_HOLD_NOT_FOUND.
 	GetHeldAccount(ctx context.Context, in *GetHeldAccountRequest, opts ...grpc.CallOption) (*GetHeldAccountResponse, error)
 	// Lifts the hold for one case. If it was the last one and the account's `purge_time` has passed,
 	// the account is purged within seconds. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
-	// LEGAL_HOLD_NOT_FOUND, UPGRADE_UNFINISHED.
+	// LEGAL_HOLD_NOT_FOUND.
 	LiftLegalHold(ctx context.Context, in *LiftLegalHoldRequest, opts ...grpc.CallOption) (*LiftLegalHoldResponse, error)
 	// Purges an account at once, without the grace period of DeleteAccount. This cannot be undone.
 	// The request must have a `context.reason`. Backups that were made before still contain the
-	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD,
-	// UPGRADE_UNFINISHED.
+	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD.
 	PurgeAccount(ctx context.Context, in *PurgeAccountRequest, opts ...grpc.CallOption) (*PurgeAccountResponse, error)
 	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
 	// stamp. The change is of the kind UPDATED, with the field `sessions`. It also works in a
-	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge),
-	// UPGRADE_UNFINISHED.
+	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge).
 	EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
@@ -86,12 +81,12 @@ type LifecycleServiceClient interface {
 	// during the realm's `deletion_grace`. After that time, whatever has not moved is deleted, unless
 	// a legal hold on the survivor delays it. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
 	// STATE_FORBIDS (about the survivor), MERGE_FORBIDDEN (about the other account), LIMIT_EXCEEDED,
-	// UPGRADE_UNFINISHED, ROLE_MISSING (credentials would move, and the caller lacks `login`).
+	// ROLE_MISSING (credentials would move, and the caller lacks `login`).
 	MergeAccounts(ctx context.Context, in *MergeAccountsRequest, opts ...grpc.CallOption) (*MergeAccountsResponse, error)
 	// Separates a merged account from the survivor. Whatever moved goes back as it is now, unless the
 	// survivor has lost it since. What the survivor has gained since stays there. Its legal holds
 	// then apply to both accounts, which needs the role `operator`. Errors: ACCOUNT_NOT_FOUND,
-	// MERGE_FORBIDDEN, UPGRADE_UNFINISHED, ROLE_MISSING.
+	// MERGE_FORBIDDEN, ROLE_MISSING.
 	UndoMerge(ctx context.Context, in *UndoMergeRequest, opts ...grpc.CallOption) (*UndoMergeResponse, error)
 }
 
@@ -197,41 +192,36 @@ func (c *lifecycleServiceClient) UndoMerge(ctx context.Context, in *UndoMergeReq
 // All implementations must embed UnimplementedLifecycleServiceServer
 // for forward compatibility.
 //
-// Restricts, keeps, erases and merges accounts. Served on the client port of every node. Nodes of
-// earlier releases do not have this service. In a cluster that such a release created, changes fail
-// with UPGRADE_UNFINISHED until the upgrade is final (`ClusterService.FinalizeUpgrade`). From then
-// on, no member can go back to a release without this service.
+// Restricts, keeps, erases and merges accounts. Served on the client port of every node.
 type LifecycleServiceServer interface {
 	// Adds one restriction to an account, which suspends it. If the account already has a restriction
 	// with this code, that restriction gets the new end, case and actor, and keeps its `create_time`.
 	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, unless
-	// `etag` is set), LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// `etag` is set), LIMIT_EXCEEDED.
 	AddRestriction(context.Context, *AddRestrictionRequest) (*AddRestrictionResponse, error)
 	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND, UPGRADE_UNFINISHED.
+	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND.
 	RemoveRestriction(context.Context, *RemoveRestrictionRequest) (*RemoveRestrictionResponse, error)
 	// Keeps an account from being purged until the hold is lifted, also if its deletion is pending.
 	// An account can be held for at most 32 cases. A second hold for the same case replaces the
 	// first. The account can still change, but its values of this moment are kept (GetHeldAccount).
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, LIMIT_EXCEEDED.
 	PlaceLegalHold(context.Context, *PlaceLegalHoldRequest) (*PlaceLegalHoldResponse, error)
 	// Reads an account as it was when it was first held for a case, without its credentials. A hold
-	// that is older than the end of an upgrade from 0.2.0 has the values of that moment, and a
-	// restored one those of its import. Errors: ACCOUNT_NOT_FOUND, LEGAL_HOLD_NOT_FOUND.
+	// from a release that kept no copies has the values at the upgrade, and a restored one those of
+	// its import. Errors: ACCOUNT_NOT_FOUND, LEGAL_HOLD_NOT_FOUND.
 	GetHeldAccount(context.Context, *GetHeldAccountRequest) (*GetHeldAccountResponse, error)
 	// Lifts the hold for one case. If it was the last one and the account's `purge_time` has passed,
 	// the account is purged within seconds. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
-	// LEGAL_HOLD_NOT_FOUND, UPGRADE_UNFINISHED.
+	// LEGAL_HOLD_NOT_FOUND.
 	LiftLegalHold(context.Context, *LiftLegalHoldRequest) (*LiftLegalHoldResponse, error)
 	// Purges an account at once, without the grace period of DeleteAccount. This cannot be undone.
 	// The request must have a `context.reason`. Backups that were made before still contain the
-	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD,
-	// UPGRADE_UNFINISHED.
+	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD.
 	PurgeAccount(context.Context, *PurgeAccountRequest) (*PurgeAccountResponse, error)
 	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
 	// stamp. The change is of the kind UPDATED, with the field `sessions`. It also works in a
-	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge),
-	// UPGRADE_UNFINISHED.
+	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge).
 	EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
@@ -246,12 +236,12 @@ type LifecycleServiceServer interface {
 	// during the realm's `deletion_grace`. After that time, whatever has not moved is deleted, unless
 	// a legal hold on the survivor delays it. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
 	// STATE_FORBIDS (about the survivor), MERGE_FORBIDDEN (about the other account), LIMIT_EXCEEDED,
-	// UPGRADE_UNFINISHED, ROLE_MISSING (credentials would move, and the caller lacks `login`).
+	// ROLE_MISSING (credentials would move, and the caller lacks `login`).
 	MergeAccounts(context.Context, *MergeAccountsRequest) (*MergeAccountsResponse, error)
 	// Separates a merged account from the survivor. Whatever moved goes back as it is now, unless the
 	// survivor has lost it since. What the survivor has gained since stays there. Its legal holds
 	// then apply to both accounts, which needs the role `operator`. Errors: ACCOUNT_NOT_FOUND,
-	// MERGE_FORBIDDEN, UPGRADE_UNFINISHED, ROLE_MISSING.
+	// MERGE_FORBIDDEN, ROLE_MISSING.
 	UndoMerge(context.Context, *UndoMergeRequest) (*UndoMergeResponse, error)
 	mustEmbedUnimplementedLifecycleServiceServer()
 }

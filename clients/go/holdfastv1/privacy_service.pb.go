@@ -723,7 +723,6 @@ type ExportPersonalDataRequest struct {
 	Context *RequestContext `protobuf:"bytes,3,opt,name=context,proto3" json:"context,omitempty"`
 	// Sessions come with their values, such as devices and addresses, but still without their keys.
 	// Set it only if no value has a secret. The caller must be allowed to read their collections.
-	// Releases before 0.7.0 ignore it.
 	IncludeSessionValues bool `protobuf:"varint,4,opt,name=include_session_values,json=includeSessionValues,proto3" json:"include_session_values,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache

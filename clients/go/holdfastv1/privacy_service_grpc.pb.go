@@ -34,8 +34,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Records consent, gives out purpose keys, and answers requests for access and for proof of an
-// erasure. Served on the client port. Changes fail with UPGRADE_UNFINISHED until an upgrade from a
-// release before 0.3.0 is final.
+// erasure. Served on the client port.
 type PrivacyServiceClient interface {
 	// Records that a person has given or withdrawn consent to a purpose. A grant makes a key, unless
 	// the account has one. A withdrawal destroys the keys for good, also under a legal hold. The
@@ -150,8 +149,7 @@ func (c *privacyServiceClient) AcknowledgeChanges(ctx context.Context, in *Ackno
 // for forward compatibility.
 //
 // Records consent, gives out purpose keys, and answers requests for access and for proof of an
-// erasure. Served on the client port. Changes fail with UPGRADE_UNFINISHED until an upgrade from a
-// release before 0.3.0 is final.
+// erasure. Served on the client port.
 type PrivacyServiceServer interface {
 	// Records that a person has given or withdrawn consent to a purpose. A grant makes a key, unless
 	// the account has one. A withdrawal destroys the keys for good, also under a legal hold. The
@@ -389,17 +387,17 @@ type PrivacyAdminServiceClient interface {
 	// Reports how far erasures and keys have come, as this node knows it, and asks the other members.
 	GetPrivacyStatus(ctx context.Context, in *GetPrivacyStatusRequest, opts ...grpc.CallOption) (*GetPrivacyStatusResponse, error)
 	// Has all members remove what was erased so far from their files, now and at full speed. The call
-	// does not wait for that. Errors: UPGRADE_UNFINISHED.
+	// does not wait for that.
 	Forget(ctx context.Context, in *ForgetRequest, opts ...grpc.CallOption) (*ForgetResponse, error)
 	// Wraps the cluster's keys with the newest root key, and makes a new data key with which all
 	// secrets are sealed again. Nothing changes until all members have opened the new keys. The call
 	// does not wait for that. Until then, another call replaces this one. Errors: ROOT_KEY_MISSING,
-	// UPGRADE_UNFINISHED, LIMIT_EXCEEDED.
+	// LIMIT_EXCEEDED.
 	RotateKeys(ctx context.Context, in *RotateKeysRequest, opts ...grpc.CallOption) (*RotateKeysResponse, error)
 	// Deletes all credentials, codes, items and consents, because their root key is lost, and makes
 	// new keys. Each account that loses credentials or items gets the restriction `secrets_lost`. It
 	// is refused unless every member reports that it cannot open the keys. The call does not wait for
-	// the end. Errors: SECRETS_NOT_LOST, ROOT_KEY_MISSING, UPGRADE_UNFINISHED.
+	// the end. Errors: SECRETS_NOT_LOST, ROOT_KEY_MISSING.
 	GiveUpSecrets(ctx context.Context, in *GiveUpSecretsRequest, opts ...grpc.CallOption) (*GiveUpSecretsResponse, error)
 	// Lists the registered consumers of a realm, sorted by name.
 	ListConsumers(ctx context.Context, in *ListConsumersRequest, opts ...grpc.CallOption) (*ListConsumersResponse, error)
@@ -497,17 +495,17 @@ type PrivacyAdminServiceServer interface {
 	// Reports how far erasures and keys have come, as this node knows it, and asks the other members.
 	GetPrivacyStatus(context.Context, *GetPrivacyStatusRequest) (*GetPrivacyStatusResponse, error)
 	// Has all members remove what was erased so far from their files, now and at full speed. The call
-	// does not wait for that. Errors: UPGRADE_UNFINISHED.
+	// does not wait for that.
 	Forget(context.Context, *ForgetRequest) (*ForgetResponse, error)
 	// Wraps the cluster's keys with the newest root key, and makes a new data key with which all
 	// secrets are sealed again. Nothing changes until all members have opened the new keys. The call
 	// does not wait for that. Until then, another call replaces this one. Errors: ROOT_KEY_MISSING,
-	// UPGRADE_UNFINISHED, LIMIT_EXCEEDED.
+	// LIMIT_EXCEEDED.
 	RotateKeys(context.Context, *RotateKeysRequest) (*RotateKeysResponse, error)
 	// Deletes all credentials, codes, items and consents, because their root key is lost, and makes
 	// new keys. Each account that loses credentials or items gets the restriction `secrets_lost`. It
 	// is refused unless every member reports that it cannot open the keys. The call does not wait for
-	// the end. Errors: SECRETS_NOT_LOST, ROOT_KEY_MISSING, UPGRADE_UNFINISHED.
+	// the end. Errors: SECRETS_NOT_LOST, ROOT_KEY_MISSING.
 	GiveUpSecrets(context.Context, *GiveUpSecretsRequest) (*GiveUpSecretsResponse, error)
 	// Lists the registered consumers of a realm, sorted by name.
 	ListConsumers(context.Context, *ListConsumersRequest) (*ListConsumersResponse, error)

@@ -204,8 +204,8 @@ type Realm struct {
 	Config *RealmConfig `protobuf:"bytes,4,opt,name=config,proto3" json:"config,omitempty"`
 	// The state of each of `config.search_indexes`.
 	SearchIndexes []*SearchIndex `protobuf:"bytes,5,rep,name=search_indexes,json=searchIndexes,proto3" json:"search_indexes,omitempty"`
-	// What the realm stores. Set by GetRealm and ListRealms. Unset while the accounts are being
-	// counted, after an upgrade from a release before 0.3.0.
+	// What the realm stores. Set by GetRealm and ListRealms. Unset while the accounts of an old
+	// release are being counted.
 	Usage *RealmUsage `protobuf:"bytes,6,opt,name=usage,proto3" json:"usage,omitempty"`
 	// When its deletion was requested. Unset: it is in use.
 	DeleteTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=delete_time,json=deleteTime,proto3" json:"delete_time,omitempty"`
@@ -496,8 +496,7 @@ type RealmConfig struct {
 	// Stored numbers do not change when this changes.
 	DefaultPhoneRegion string `protobuf:"bytes,7,opt,name=default_phone_region,json=defaultPhoneRegion,proto3" json:"default_phone_region,omitempty"`
 	// How long changes are kept for WatchAccounts and ListAccountChanges. 1 hour to 3,650 days;
-	// default 7 days. Nodes of release 0.1.0 reset this rule and `change_log_bytes_max`, so change
-	// them only once no node runs that release.
+	// default 7 days.
 	ChangeRetention *durationpb.Duration `protobuf:"bytes,8,opt,name=change_retention,json=changeRetention,proto3" json:"change_retention,omitempty"`
 	// Approximate maximum size of the changes kept, bytes. The oldest ones are deleted first.
 	// 1,048,576 (1 MiB) or more; default 536,870,912 (512 MiB), which holds about three million
@@ -505,26 +504,21 @@ type RealmConfig struct {
 	ChangeLogBytesMax uint64 `protobuf:"varint,9,opt,name=change_log_bytes_max,json=changeLogBytesMax,proto3" json:"change_log_bytes_max,omitempty"`
 	// Whether an account that has verified an identifier takes it from an account that has not.
 	// Default false: an identifier belongs to the first account that names it. The account that loses
-	// it has a change of the kind IDENTIFIER_DISPLACED. After an upgrade from a release without this
-	// rule, setting it to true fails with UPGRADE_UNFINISHED until the upgrade is final
-	// (`ClusterService.FinalizeUpgrade`).
+	// it has a change of the kind IDENTIFIER_DISPLACED.
 	DisplaceUnverified bool `protobuf:"varint,10,opt,name=displace_unverified,json=displaceUnverified,proto3" json:"displace_unverified,omitempty"`
 	// The fields by which SearchAccounts can find accounts, at most 32: `email`, `phone`, `username`,
 	// `display_name`, `create_time`, `update_time`, `attributes.NAME` and `labels.NAME`. Default:
 	// none. A new index is built in the background, and can be searched once it has all accounts
-	// (`Realm.search_indexes`). Each index makes creates and updates larger. After an upgrade, a
-	// change may fail with UPGRADE_UNFINISHED, as for `displace_unverified`.
+	// (`Realm.search_indexes`). Each index makes creates and updates larger.
 	SearchIndexes []string `protobuf:"bytes,11,rep,name=search_indexes,json=searchIndexes,proto3" json:"search_indexes,omitempty"`
 	// After this many failed logins in a row (`CredentialService.RecordLogin`), the account gets the
 	// restriction `login_failures`, which ends by itself. After as many further failures, the account
-	// gets it again. 0, the default: never. After an upgrade, a change of this rule or of
-	// `login_lockout` may fail with UPGRADE_UNFINISHED, as for `displace_unverified`.
+	// gets it again. 0, the default: never.
 	LoginFailuresMax uint32 `protobuf:"varint,12,opt,name=login_failures_max,json=loginFailuresMax,proto3" json:"login_failures_max,omitempty"`
 	// How long the restriction `login_failures` lasts. 1 second to 365 days; default 15 minutes.
 	LoginLockout *durationpb.Duration `protobuf:"bytes,13,opt,name=login_lockout,json=loginLockout,proto3" json:"login_lockout,omitempty"`
 	// The kinds of identifier whose quarantine differs from `quarantine`: `email`, `phone`,
-	// `username` or `external`. An update replaces the whole map. Default: 0 for `external`. After an
-	// upgrade, a change of this rule or the next may fail with UPGRADE_UNFINISHED.
+	// `username` or `external`. An update replaces the whole map. Default: 0 for `external`.
 	QuarantineByKind map[string]*durationpb.Duration `protobuf:"bytes,14,rep,name=quarantine_by_kind,json=quarantineByKind,proto3" json:"quarantine_by_kind,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Whether a login may have a passkey counter of 0 although the stored one is higher, as after a
 	// move to another password manager. The stored counter stays. A cloned authenticator then goes
@@ -881,33 +875,27 @@ type Collection struct {
 	Secret *bool `protobuf:"varint,9,opt,name=secret,proto3,oneof" json:"secret,omitempty"`
 	// Whether a key belongs to at most one account of the realm, and leads to its item (LookupItem).
 	// This is chosen when the collection is declared, and cannot change. Unset: as it was, or false.
-	// Releases before 0.4.0 ignore it. They refuse the request if its mask also has the path
-	// `config.collections.unique_keys`.
 	UniqueKeys *bool `protobuf:"varint,10,opt,name=unique_keys,json=uniqueKeys,proto3,oneof" json:"unique_keys,omitempty"`
 	// Whose items it has. This is chosen when the collection is declared, and cannot change.
-	// Unspecified: this and the next two fields stay as they were, or ACCOUNT. Releases before 0.5.0
-	// ignore it. They refuse the request if its mask also has the path `config.collections.owner`.
+	// Unspecified: this and the next two fields stay as they were, or ACCOUNT.
 	Owner CollectionOwner `protobuf:"varint,11,opt,name=owner,proto3,enum=holdfast.v1.CollectionOwner" json:"owner,omitempty"`
 	// With the owner REALM: the longest lifetime that a write may give an item. Unset: `default_ttl`,
 	// or no limit with `no_personal_data`. It also applies in place of an unset `default_ttl`.
 	//
 	// With `sessions`: the absolute timeout. A session ends this long after its start, and a write
 	// with a longer `ttl` is refused. A change also applies to the sessions that exist, but brings
-	// none back. Unset: as it was. 0: no limit. Errors: UPGRADE_UNFINISHED.
+	// none back. Unset: as it was. 0: no limit.
 	TtlMax *durationpb.Duration `protobuf:"bytes,12,opt,name=ttl_max,json=ttlMax,proto3" json:"ttl_max,omitempty"`
 	// Only with the owner REALM: declares that no key or value is about a person. No purge of an
 	// account reaches the realm's items, so they need a longest lifetime or this declaration.
 	NoPersonalData bool `protobuf:"varint,13,opt,name=no_personal_data,json=noPersonalData,proto3" json:"no_personal_data,omitempty"`
 	// Whether its items are sessions, which the store ends. This is chosen when the collection is
 	// declared, and cannot change. Unset: as it was, or false. Sessions need `default_ttl`, and
-	// cannot have `feed`. They have unique keys, are secret, and a merge deletes them. Releases before
-	// 0.6.0 ignore this field. They refuse the request if its mask also has the path
-	// `config.collections.sessions`.
+	// cannot have `feed`. They have unique keys, are secret, and a merge deletes them.
 	Sessions *bool `protobuf:"varint,14,opt,name=sessions,proto3,oneof" json:"sessions,omitempty"`
 	// Only with `sessions` and an `items_max` of at most 32: a login at the limit ends the oldest
 	// session, and is not refused. The limit then counts logins and other sessions apart. Unset: as
-	// it was, or false. Releases before 0.7.0 ignore this field. They refuse the request if its mask
-	// also has the path `config.collections.evict_oldest`. Errors: UPGRADE_UNFINISHED.
+	// it was, or false.
 	EvictOldest   *bool `protobuf:"varint,15,opt,name=evict_oldest,json=evictOldest,proto3,oneof" json:"evict_oldest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1944,7 +1932,7 @@ type EndRealmSessionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// Also the realm's own collections. Releases before 0.7.0 leave it out.
+	// Also the realm's own collections.
 	Reach         *SessionReach `protobuf:"bytes,2,opt,name=reach,proto3" json:"reach,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -47,7 +47,7 @@ type RealmServiceClient interface {
 	// Lists all realms, sorted by name, including those that wait for their purge.
 	ListRealms(ctx context.Context, in *ListRealmsRequest, opts ...grpc.CallOption) (*ListRealmsResponse, error)
 	// Creates an empty realm with keys of its own. A cluster has at most 1,000 realms. Errors:
-	// REALM_EXISTS, REALM_NOT_FOUND, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// REALM_EXISTS, REALM_NOT_FOUND, LIMIT_EXCEEDED.
 	CreateRealm(ctx context.Context, in *CreateRealmRequest, opts ...grpc.CallOption) (*CreateRealmResponse, error)
 	// Deletes a realm. From now on, its calls fail with REALM_DELETED. After the grace period, all
 	// its data is purged, and the name is free again. Errors: REALM_NOT_FOUND, REALM_DELETED,
@@ -59,11 +59,10 @@ type RealmServiceClient interface {
 	// REALM_DELETED.
 	UndeleteRealm(ctx context.Context, in *UndeleteRealmRequest, opts ...grpc.CallOption) (*UndeleteRealmResponse, error)
 	// Ends the sessions of all accounts of a realm at once, and changes their session stamps. No
-	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED, UPGRADE_UNFINISHED.
+	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED.
 	EndRealmSessions(ctx context.Context, in *EndRealmSessionsRequest, opts ...grpc.CallOption) (*EndRealmSessionsResponse, error)
 	// Says whether a realm or another database takes the writes. Each call begins a new generation,
-	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH,
-	// UPGRADE_UNFINISHED.
+	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH.
 	SetMirror(ctx context.Context, in *SetMirrorRequest, opts ...grpc.CallOption) (*SetMirrorResponse, error)
 }
 
@@ -171,7 +170,7 @@ type RealmServiceServer interface {
 	// Lists all realms, sorted by name, including those that wait for their purge.
 	ListRealms(context.Context, *ListRealmsRequest) (*ListRealmsResponse, error)
 	// Creates an empty realm with keys of its own. A cluster has at most 1,000 realms. Errors:
-	// REALM_EXISTS, REALM_NOT_FOUND, LIMIT_EXCEEDED, UPGRADE_UNFINISHED.
+	// REALM_EXISTS, REALM_NOT_FOUND, LIMIT_EXCEEDED.
 	CreateRealm(context.Context, *CreateRealmRequest) (*CreateRealmResponse, error)
 	// Deletes a realm. From now on, its calls fail with REALM_DELETED. After the grace period, all
 	// its data is purged, and the name is free again. Errors: REALM_NOT_FOUND, REALM_DELETED,
@@ -183,11 +182,10 @@ type RealmServiceServer interface {
 	// REALM_DELETED.
 	UndeleteRealm(context.Context, *UndeleteRealmRequest) (*UndeleteRealmResponse, error)
 	// Ends the sessions of all accounts of a realm at once, and changes their session stamps. No
-	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED, UPGRADE_UNFINISHED.
+	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED.
 	EndRealmSessions(context.Context, *EndRealmSessionsRequest) (*EndRealmSessionsResponse, error)
 	// Says whether a realm or another database takes the writes. Each call begins a new generation,
-	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH,
-	// UPGRADE_UNFINISHED.
+	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH.
 	SetMirror(context.Context, *SetMirrorRequest) (*SetMirrorResponse, error)
 	mustEmbedUnimplementedRealmServiceServer()
 }
