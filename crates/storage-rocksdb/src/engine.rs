@@ -39,7 +39,7 @@ use crate::tuning::{Tuning, unknown_families};
 use crate::view::RocksView;
 use crate::wal_gap;
 use crate::write::write;
-use crate::{bulk_operations, scrub, staged_tables, usage};
+use crate::{bulk_operations, scrub, staged_tables, unfinished_blobs, usage};
 
 /// How to open an engine.
 #[derive(Debug, Clone)]
@@ -212,12 +212,17 @@ fn open_rocks(layout: &Layout, tuning: &Tuning, synced_through: u64) -> Result<D
         // has any.
         wal_gap::truncate_wal_if_gap(&path, &layout.ingest_directory(), synced_through)?;
     }
+    let unfinished = match exists {
+        true => unfinished_blobs::find(&path)?,
+        false => Vec::new(),
+    };
     let open = || {
         let db = tuning
             .database_options(!exists)
             .and_then(|options| Db::open_cf_descriptors(&options, &path, tuning.families()))
             .map_err(|error| diagnosis::OpenFailure::from_rocks_error(&path, &error))?;
         diagnosis::check_live_files(&path, &db)?;
+        unfinished_blobs::delete(&unfinished, &db)?;
         Ok(db)
     };
     let refusal: diagnosis::OpenFailure = match open() {

@@ -62,6 +62,7 @@ mod staged_tables;
 mod sync_mark;
 mod syncer;
 mod tuning;
+mod unfinished_blobs;
 mod usage;
 mod view;
 mod wal;

@@ -231,6 +231,24 @@ fn store_with_blob_files() -> tempfile::TempDir {
     root
 }
 
+/// A kill during a flush leaves such a file. It may hold personal data, and would block erasures.
+#[test]
+fn an_unfinished_blob_file_is_deleted_at_the_start() {
+    let root = store_with_blob_files();
+    let whole = store_files(root.path(), "blob");
+    let bytes = fs::read(&whole[0]).unwrap();
+    for (name, length) in [
+        ("000900.blob", 0),
+        ("000901.blob", 100),
+        ("000902.blob", bytes.len() - 1),
+    ] {
+        fs::write(whole[0].with_file_name(name), &bytes[..length]).unwrap();
+    }
+    let engine = open(root.path()).unwrap();
+    assert_eq!(store_files(root.path(), "blob"), whole);
+    assert!(engine.view().get(Family::RaftLog, &key(0)).unwrap().is_some());
+}
+
 /// RocksDB opens a blob file only when it reads a value in it.
 #[test]
 fn a_lost_or_cut_blob_file_is_refused() {
