@@ -140,8 +140,8 @@ impl Machines {
         }
     }
 
-    /// Fills the volumes of the nodes 1 to 3 from a stored sample. Their pods get the addresses that
-    /// its membership has.
+    /// Fills the volumes of the nodes 1 to 3 from a stored sample. Their pods get the addresses
+    /// that its membership has.
     pub(super) fn fill_volumes(&mut self, sample: &Path) {
         let store = sample.join("store.tar.gz");
         self.helm

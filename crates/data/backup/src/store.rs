@@ -260,8 +260,8 @@ impl Store {
                 .put(directory, file, content.clone(), PutMode::Overwrite)
                 .await
             {
-                // The file may be stored already: if the response to a write is lost, a bucket with a
-                // retention lock refuses the retry.
+                // The file may be stored already: if the response to a write is lost, a bucket with
+                // a retention lock refuses the retry.
                 Err(error) if error.fault() == Some(Fault::Denied) => {
                     let stored = self.fail_fast().read(directory, file, None).await;
                     let is_there = stored.is_ok_and(|stored| stored == Some(content.into()));

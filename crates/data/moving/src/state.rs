@@ -79,8 +79,8 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Reads the state. Fails if the setup is outdated, so each command calls this before it changes
-    /// anything.
+    /// Reads the state. Fails if the setup is outdated, so each command calls this before it
+    /// changes anything.
     pub(crate) async fn read(db: &Client) -> RetryableResult<Self> {
         let sql = "SELECT to_json(s)::text, feed_cursor, (deadline <= now()) IS TRUE,
                           to_regclass('holdfast_move.protected') IS NULL

@@ -33,8 +33,8 @@ const POLLS_AFTER_DRAIN_MAX: usize = 5;
 /// Do a rolling update of a Helm release's pods. The chart runs this as a job.
 ///
 /// Replaces each pod whose revision differs from that of its StatefulSet, one at a time, and only
-/// when the cluster can tolerate its loss. Exits with code 5 if a pod does not come back, and with 4
-/// if the cluster is too old for a rolling upgrade. It is safe to run again.
+/// when the cluster can tolerate its loss. Exits with code 5 if a pod does not come back, and with
+/// 4 if the cluster is too old for a rolling upgrade. It is safe to run again.
 #[derive(Debug, Args)]
 pub(crate) struct RollOut {
     /// Name of the release, in the namespace of this pod.

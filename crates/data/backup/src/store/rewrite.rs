@@ -104,8 +104,8 @@ impl Store {
     fn newest_version<'a>(&'a self, versions: &'a str) -> BoxFuture<'a, Result<Option<u64>, BackupError>> {
         Box::pin(async move {
             let prefix = &self.directory(versions);
-            // A bucket lists files in sorted order, so its first page has the newest version. A folder
-            // does not, and it may hold versions because it is a copy of a bucket.
+            // A bucket lists files in sorted order, so its first page has the newest version. A
+            // folder does not, and it may hold versions because it is a copy of a bucket.
             let looked_at = if self.is_bucket() { 100 } else { usize::MAX };
             let newest = |client: Client| async move {
                 let files: Vec<ObjectMeta> = client.list(Some(prefix)).take(looked_at).try_collect().await?;

@@ -174,7 +174,8 @@ async fn export_all(
             warned = Some(Instant::now());
             tracing::warn!(%why, "the collector does not accept all traces");
         }
-        // The CA certificate may have been renewed. Reading it blocks if a network file system hangs.
+        // The CA certificate may have been renewed. Reading it blocks if a network file system
+        // hangs.
         let (section, resource) = (section.clone(), resource.clone());
         if let Ok(Ok(Some(new))) = spawn_blocking(move || exporter(&section, &resource)).await {
             current = new;

@@ -23,7 +23,8 @@ pub(in crate::commands::cluster) enum Remedy {
     FullStop { node_id: u64 },
     /// The upgrade to the previous release must be finalized.
     Finalize,
-    /// All nodes that respond run this release, as after a full stop. Their leader raises the level.
+    /// All nodes that respond run this release, as after a full stop. Their leader raises the
+    /// level.
     Wait,
 }
 
