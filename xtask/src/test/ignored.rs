@@ -8,7 +8,7 @@ use crate::{Failure, workspace};
 /// How the reason of an ignored test may begin.
 const REASONS: [&str; 4] = [
     // The step `upgrade` runs these.
-    "needs an earlier release",
+    "needs the previous release",
     // These make files, and check nothing.
     "makes the sample",
     "run it for a new release only",
