@@ -245,7 +245,9 @@ mod tests {
     #[test]
     fn what_a_plan_writes_is_read_back() {
         let (engine, mut state) = bootstrapped_store();
-        let account = arbitrary::minimal_account("ann");
+        let mut account = arbitrary::minimal_account("ann");
+        // At revision 1, the request's record would be embedded, and have no row of its own.
+        account.revision = 2;
         let request = RequestKey {
             home: account.id.clone(),
             request: RequestId::from_parts(Millis(5), [0; 10]),
