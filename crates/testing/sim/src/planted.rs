@@ -204,7 +204,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "served-below-the-floor",
         what: "a node takes any feature level for the floor, and so serves without raising it",
-        caught_by: "floor",
+        caught_by: "replicas (an account below the floor)",
         needs: "a cluster that the first release created; no fault",
         scenario: Some("power-cut-before-the-raise"),
         within: 10,
