@@ -137,9 +137,8 @@ fn print_restarts_complete(global: &Global, leader: Option<&v1::ShardStatus>) ->
             (_, None) => "for now".to_owned(),
         };
         format!(
-            "no node is left to restart. You can go back to the release with feature level {} {undo}, but to \
-             no older one; `holdfast cluster upgrade --finalize` finishes the upgrade now",
-            shard.feature_level
+            "no node is left to restart. You can go back to the previous release {undo}, but to \
+             no older one; `holdfast cluster upgrade --finalize` finishes the upgrade now"
         )
     })
 }

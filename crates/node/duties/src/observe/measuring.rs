@@ -124,7 +124,10 @@ fn alarm_conditions(observer: &Observer, stragglers: &mut Stragglers) -> Vec<Con
     found.extend(log_clock::alarm_condition(&observer.shard));
     found.extend(fence::alarm_condition(&observer.shard));
     found.extend(certificates::alarm_conditions(&observer.node));
-    found.extend(backups::alarm_condition(&observer.backups));
+    // Below the floor, this node does not look at the backup location.
+    if !observer.shard.awaits_raise() {
+        found.extend(backups::alarm_condition(&observer.backups));
+    }
     found.extend(observer.privacy.alarm_conditions());
     found.extend(observer.duties.alarm_condition());
     found.extend(access::unenforced_roles_alarm(&observer.shard));

@@ -162,9 +162,7 @@ fn pending_upgrade_note(leader: Option<&v1::GetStatusResponse>) -> String {
     };
     // After a full stop, the release that ran before is too old to go back to.
     format!(
-        "\nthe last upgrade can be undone {until}, to the release with feature level {} and no older one \
-         (`holdfast cluster upgrade`)",
-        shard.feature_level
+        "\nthe last upgrade can be undone {until}, only to the previous release (`holdfast cluster upgrade`)"
     )
 }
 
@@ -291,8 +289,8 @@ mod tests {
         assert!(text.contains("stop all nodes"), "{text}");
         assert!(!text.contains("can be undone"), "{text}");
         let text = shown(&[(FEATURE_LEVEL, LEVEL_MIN); 2]);
-        let limit = format!("to the release with feature level {LEVEL_MIN} and no older one");
-        assert!(text.contains(&limit) && !text.contains("warning"), "{text}");
+        let limit = "only to the previous release";
+        assert!(text.contains(limit) && !text.contains("warning"), "{text}");
     }
 
     #[test]
