@@ -129,7 +129,9 @@ def required_session(token: str) -> Json:
         # A server that gives sessions no ID would ignore `required`.
         if found["item"].get("session", {}).get("id"):
             return {"keptSession": session(token) | {"required": True}}
-        raise CallError(501, "UNIMPLEMENTED", "the server is too old; upgrade the servers first")
+        raise CallError(
+            501, "UNIMPLEMENTED", "the server is too old; upgrade the servers first"
+        )
     raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
 
 
