@@ -15,7 +15,24 @@ pub const FEATURE_LEVEL: u32 = LEVEL_MIN + 1;
 
 /// A feature that a cluster may use only once its upgrade to this release is final.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Feature {}
+pub enum Feature {
+    /// A login needs an active account, and each factor that the account requires.
+    LoginChecks,
+    /// A request must name each restriction that it removes or shortens.
+    NamedLiftings,
+    /// A merge must choose between two values of one key.
+    MergeConflicts,
+    /// A unique key does not lead to a banned or deleted account.
+    HiddenTokens,
+    /// The reuse of a rotated token ends its session.
+    TokenReuse,
+    /// Events for logins and the end of sessions.
+    LoginEvents,
+    /// The rules `second_factor_failures_max` of realms, and `tokens` of collections.
+    LoginRules,
+    /// Request records with the refusals of this release.
+    NewRefusals,
+}
 
 impl Feature {
     /// Whether this feature is available at the feature level `level`.

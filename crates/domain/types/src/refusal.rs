@@ -85,6 +85,29 @@ pub enum Refusal {
         /// The count or size that the change would have reached.
         actual: u64,
     },
+    /// The account requires two factors, and the login proves only one.
+    SecondFactorRequired,
+    /// The pending login has ended, or was never issued.
+    PendingLoginNotFound,
+    /// The request rotates a key that its session has left a while ago. The session has ended.
+    SessionTokenReused,
+    /// A code is requested for another spelling of the account's email address.
+    IdentifierSpellingDiffers,
+    /// The change would remove or shorten a restriction that the request does not name.
+    RestrictionWeakened {
+        /// The restriction's code.
+        code: String,
+    },
+    /// Both accounts of a merge have a value for one key.
+    MergeConflict {
+        /// `attributes.{name}` or `items.{collection}`.
+        field: String,
+    },
+    /// The account has items that may be tokens, and the request does not say what to do with them.
+    CollectionUndecided {
+        /// Their collections, sorted.
+        collections: Vec<String>,
+    },
     /// One part of a multi-account transaction is refused, and therefore the whole transaction.
     InPart {
         /// The position of the part in the request, from 0.
@@ -92,6 +115,23 @@ pub enum Refusal {
         /// The reason, which is never itself `InPart`.
         refusal: Box<Refusal>,
     },
+}
+
+impl Refusal {
+    /// Whether the previous release cannot read a record of this refusal.
+    pub fn is_new(&self) -> bool {
+        match self {
+            Refusal::InPart { refusal, .. } => refusal.is_new(),
+            Refusal::SecondFactorRequired
+            | Refusal::PendingLoginNotFound
+            | Refusal::SessionTokenReused
+            | Refusal::IdentifierSpellingDiffers
+            | Refusal::RestrictionWeakened { .. }
+            | Refusal::MergeConflict { .. }
+            | Refusal::CollectionUndecided { .. } => true,
+            _ => false,
+        }
+    }
 }
 
 /// Why a request about an item is refused.
