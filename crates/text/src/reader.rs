@@ -16,7 +16,7 @@ pub(crate) const NOT_UTF8: u8 = 0xff;
 /// The text of a stream as UTF-8, without its byte order mark.
 ///
 /// Bytes that do not fit the encoding come out as invalid UTF-8. So the caller, which must check
-/// each line or record, can refuse just that one. (`encoding_rs_io` would replace them.)
+/// each line or record, can refuse the damaged ones. (`encoding_rs_io` would replace them.)
 pub struct Reader<R> {
     input: R,
     /// `None` for UTF-8, which needs no conversion.

@@ -156,6 +156,16 @@ impl CredentialValue {
     }
 }
 
+/// Whether a login to an account with these credentials needs two factors. Recovery codes only
+/// stand in for a second factor, so they require none.
+pub fn requires_second_factor(credentials: &[Credential]) -> bool {
+    credentials.iter().any(|credential| match &credential.value {
+        CredentialValue::Totp(_) => true,
+        CredentialValue::Passkey(passkey) => passkey.details.is_second_factor,
+        CredentialValue::PasswordHash(_) | CredentialValue::RecoveryCodes(_) => false,
+    })
+}
+
 /// A passkey, as its registration returned it (Web Authentication, Level 3).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Passkey {
@@ -191,6 +201,8 @@ pub struct PasskeyDetails {
     pub attestation_object: Vec<u8>,
     /// The client data of the registration.
     pub attestation_client_data_json: Vec<u8>,
+    /// Whether the passkey was registered as a second factor.
+    pub is_second_factor: bool,
 }
 
 /// The secret of an authenticator app (RFC 6238).
@@ -256,6 +268,10 @@ pub struct LoginActivity {
     /// The last login with the password. It is kept here, so that a login need not re-encrypt and
     /// rewrite the credentials row.
     pub password_use: Option<PasswordUse>,
+    /// Number of failed second factors since the last right one.
+    pub second_factor_failures: u64,
+    /// The pending logins that end at or before this time are used up.
+    pub pending_logins_used_through: Millis,
 }
 
 impl LoginActivity {

@@ -1,6 +1,7 @@
 //! What a login service does, on nodes in one process.
 
 mod safeguards;
+mod second_factor;
 mod sessions;
 
 use futures::future::join_all;

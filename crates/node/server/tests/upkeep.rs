@@ -52,7 +52,7 @@ async fn an_upgrade_is_finalized_on_command_once_all_members_support_it() {
     eventually("the upgrade can be finished", || async {
         leader_shard_status(&cluster).await.is_some_and(|shard| {
             let levels = (shard.feature_level, shard.pending_feature_level);
-            levels == (LEVEL_MIN, FEATURE_LEVEL) && shard.finalize_time.is_some()
+            levels == (LEVEL_MIN, FEATURE_LEVEL) && shard.finalize_time.is_none()
         })
     })
     .await;
@@ -74,7 +74,7 @@ async fn an_upgrade_is_finalized_on_command_once_all_members_support_it() {
         context: None,
         account_etag: String::new(),
     };
-    // The cluster serves meanwhile, and its writes do not end the way back.
+    // The cluster takes writes, and they do not finalize the upgrade.
     cluster.credentials(1).add_credential(add).await.unwrap();
     let level = async || leader_shard_status(&cluster).await.unwrap().feature_level;
     assert_eq!(level().await, LEVEL_MIN);

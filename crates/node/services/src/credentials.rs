@@ -30,6 +30,7 @@ handlers! {
     mutate ReplaceCredentialRequest, messages::replace_credential;
     mutate RevokeCredentialRequest, messages::revoke_credential;
     read ListCredentialsRequest;
+    read BeginLoginRequest;
     mutate RecordLoginRequest, messages::record_login;
     mutate CompleteLoginRequest, messages::complete_login;
     local GetLoginRecordRequest;
@@ -60,6 +61,12 @@ impl Local for v1::GetLoginRecordRequest {
 impl Read for v1::ListCredentialsRequest {
     async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::ListCredentialsResponse, Failure> {
         login_rows::read_credential_list(&calls.shard, messages::list_credentials(self)?, call.deadline).await
+    }
+}
+
+impl Read for v1::BeginLoginRequest {
+    async fn answer(self, calls: &Calls, call: &Call) -> Result<v1::BeginLoginResponse, Failure> {
+        login_rows::begin_login(&calls.shard, messages::begin_login(self)?, call.deadline).await
     }
 }
 

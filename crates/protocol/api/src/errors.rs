@@ -166,6 +166,13 @@ pub fn reason_is_final_for_request_id(reason: Reason) -> bool {
             | Reason::SessionStampMissing
             | Reason::SessionStampOutdated
             | Reason::SessionLifetimeMissing
+            | Reason::SessionTokenReused
+            | Reason::SecondFactorRequired
+            | Reason::PendingLoginNotFound
+            | Reason::IdentifierSpellingDiffers
+            | Reason::RestrictionWeakened
+            | Reason::MergeConflict
+            | Reason::CollectionUndecided
             | Reason::RealmMirrored
     )
 }

@@ -22,6 +22,8 @@ pub fn encode(activity: &LoginActivity) -> Bytes {
         last_success: activity.last_success.as_ref().map(attempt),
         last_failure: activity.last_failure.as_ref().map(attempt),
         failures: activity.failures,
+        second_factor_failures: activity.second_factor_failures,
+        pending_logins_used_through_ms: activity.pending_logins_used_through.0,
         idle: activity.idle.map(|idle| proto::Idle {
             since_ms: idle.since.0,
             revision: idle.revision,
@@ -53,6 +55,8 @@ pub fn decode(record: Bytes) -> Result<LoginActivity, Damaged> {
         last_success: row.last_success.map(attempt),
         last_failure: row.last_failure.map(attempt),
         failures: row.failures,
+        second_factor_failures: row.second_factor_failures,
+        pending_logins_used_through: Millis(row.pending_logins_used_through_ms),
         idle: row.idle.map(|idle| AutomaticChangeMarker {
             since: Millis(idle.since_ms),
             revision: idle.revision,
@@ -116,5 +120,12 @@ mod tests {
             format!("2a160a10{}10071808", "06".repeat(16))
         );
         assert_eq!(decode(encode(&used)), Ok(used));
+        let guessed = LoginActivity {
+            second_factor_failures: 9,
+            pending_logins_used_through: Millis(10),
+            ..LoginActivity::default()
+        };
+        assert_eq!(hex(&encode(&guessed)), "3009380a");
+        assert_eq!(decode(encode(&guessed)), Ok(guessed));
     }
 }

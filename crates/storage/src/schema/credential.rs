@@ -127,6 +127,7 @@ fn passkey_to_proto(passkey: Passkey) -> proto::Passkey {
         rp_id: details.rp_id,
         attestation_object: details.attestation_object.into(),
         attestation_client_data_json: details.attestation_client_data_json.into(),
+        is_second_factor: details.is_second_factor,
     }
 }
 
@@ -145,6 +146,7 @@ fn passkey_from_proto(passkey: proto::Passkey) -> Passkey {
             rp_id: passkey.rp_id,
             attestation_object: passkey.attestation_object.into(),
             attestation_client_data_json: passkey.attestation_client_data_json.into(),
+            is_second_factor: passkey.is_second_factor,
         }),
     }
 }
@@ -228,7 +230,14 @@ mod tests {
             rp_id: "r".into(),
             attestation_object: vec![11],
             attestation_client_data_json: vec![12],
+            is_second_factor: false,
         });
+        let mut second_factor = passkey.clone();
+        second_factor.details.is_second_factor = true;
+        golden(
+            CredentialValue::Passkey(second_factor),
+            "3a0f0a0105120106180722037573626801",
+        );
         golden(
             CredentialValue::Passkey(Passkey { details, ..passkey }),
             "3a220a0105120106180722037573622801300038014201084a01095201725a010b62010c",

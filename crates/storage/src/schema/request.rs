@@ -187,6 +187,17 @@ fn refusal_to_proto(refusal: &Refusal) -> proto::refused::Refusal {
         Refusal::CredentialNotFound => Kind::CredentialNotFound(proto::CredentialNotFound {}),
         Refusal::CredentialExists => Kind::CredentialExists(proto::CredentialExists {}),
         Refusal::CredentialUsed => Kind::CredentialUsed(proto::CredentialUsed {}),
+        Refusal::SecondFactorRequired => Kind::SecondFactorRequired(true),
+        Refusal::PendingLoginNotFound => Kind::PendingLoginNotFound(true),
+        Refusal::SessionTokenReused => Kind::SessionTokenReused(true),
+        Refusal::IdentifierSpellingDiffers => Kind::IdentifierSpellingDiffers(true),
+        Refusal::RestrictionWeakened { code } => Kind::RestrictionWeakened(code.clone()),
+        Refusal::MergeConflict { field } => Kind::MergeConflict(field.clone()),
+        Refusal::CollectionUndecided { collections } => {
+            Kind::CollectionUndecided(proto::CollectionUndecided {
+                collections: collections.clone(),
+            })
+        }
         Refusal::VerificationCodeNotFound => {
             Kind::VerificationCodeNotFound(proto::VerificationCodeNotFound {})
         }
@@ -242,6 +253,15 @@ fn refusal_from_proto(refusal: Option<proto::refused::Refusal>) -> Result<Refusa
         Kind::CredentialNotFound(_) => Refusal::CredentialNotFound,
         Kind::CredentialExists(_) => Refusal::CredentialExists,
         Kind::CredentialUsed(_) => Refusal::CredentialUsed,
+        Kind::SecondFactorRequired(_) => Refusal::SecondFactorRequired,
+        Kind::PendingLoginNotFound(_) => Refusal::PendingLoginNotFound,
+        Kind::SessionTokenReused(_) => Refusal::SessionTokenReused,
+        Kind::IdentifierSpellingDiffers(_) => Refusal::IdentifierSpellingDiffers,
+        Kind::RestrictionWeakened(code) => Refusal::RestrictionWeakened { code },
+        Kind::MergeConflict(field) => Refusal::MergeConflict { field },
+        Kind::CollectionUndecided(proto::CollectionUndecided { collections }) => {
+            Refusal::CollectionUndecided { collections }
+        }
         Kind::VerificationCodeNotFound(_) => Refusal::VerificationCodeNotFound,
         Kind::VerificationCodeUsed(_) => Refusal::VerificationCodeUsed,
         Kind::VerificationCodeExpired(_) => Refusal::VerificationCodeExpired,
@@ -437,6 +457,18 @@ mod tests {
             (Refusal::RealmMirrored, "b20100"),
             (Refusal::LegalHold, "8a0100"),
             (Refusal::MergeForbidden(MergeObstacle::Final), "9201020807"),
+            (Refusal::SecondFactorRequired, "b80101"),
+            (Refusal::PendingLoginNotFound, "c00101"),
+            (Refusal::SessionTokenReused, "c80101"),
+            (Refusal::IdentifierSpellingDiffers, "d00101"),
+            (Refusal::RestrictionWeakened { code: "a".into() }, "da010161"),
+            (Refusal::MergeConflict { field: "a".into() }, "e2010161"),
+            (
+                Refusal::CollectionUndecided {
+                    collections: vec!["a".into()],
+                },
+                "ea01030a0161",
+            ),
         ];
         for (refusal, expected) in refusals {
             let account = AccountId::new("ann").unwrap();

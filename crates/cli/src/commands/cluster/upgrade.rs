@@ -35,8 +35,8 @@ const CLOCK_SKEW_S_MAX: i64 = 10;
 /// leader comes last. Install the new release there, restart the node, and run this command again,
 /// until it says that all nodes run the new release.
 ///
-/// An upgrade can be rolled back until it is finalized: with --finalize, or automatically after the
-/// time in the setting automation.finalize_upgrade_after_s.
+/// An upgrade can be rolled back until it is finalized: with --finalize, or after the time in the
+/// setting automation.finalize_upgrade_after_s, if that is set.
 ///
 /// A rolling upgrade works only from the previous release, once the upgrade to that release is
 /// finalized. For an older cluster, the command exits with code 4, and says what to do instead.
@@ -138,7 +138,8 @@ fn print_restarts_complete(global: &Global, leader: Option<&v1::ShardStatus>) ->
         };
         format!(
             "no node is left to restart. You can go back to the previous release {undo}, but to \
-             no older one; `holdfast cluster upgrade --finalize` finishes the upgrade now"
+             no older one. Update your programs, then run `holdfast cluster upgrade --finalize`: the new \
+             checks of logins and bans begin only then"
         )
     })
 }

@@ -48,6 +48,8 @@ struct PasskeyJson {
     backup_state: Option<bool>,
     #[serde(alias = "userVerified")]
     user_verified: Option<bool>,
+    #[serde(default, alias = "secondFactor")]
+    second_factor: bool,
     #[serde(default)]
     aaguid: String,
     #[serde(default, alias = "userHandle")]
@@ -112,6 +114,7 @@ fn parse_passkey(text: &str) -> Result<v1::Passkey, String> {
         backup_eligible: json.backup_eligible,
         backup_state: json.backup_state,
         user_verified: json.user_verified,
+        second_factor: json.second_factor,
         // WebAuthn libraries write the AAGUID as a UUID.
         aaguid: match uuid::Uuid::try_parse(&json.aaguid) {
             Ok(aaguid) => aaguid.as_bytes().to_vec().into(),

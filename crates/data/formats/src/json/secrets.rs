@@ -175,14 +175,15 @@ message!(PasskeyJson(Passkey) {
     raw_id: Binary, public_key: Binary;
     sign_count: u32, transports: Vec<String>, backup_eligible: Option<bool>, backup_state: Option<bool>,
     user_verified: Option<bool>, aaguid: Binary, user_handle: Binary, rp_id: String,
-    attestation_object: Binary, attestation_client_data_json: Binary
+    attestation_object: Binary, attestation_client_data_json: Binary, second_factor: bool
 });
 message!(TotpJson(Totp) { secret: Binary; algorithm: Algorithm, digits: u32, period: Option<Period> });
 message!(CodesJson(RecoveryCodes) { codes: Vec<CodeJson>; });
 message!(CodeJson(RecoveryCode) { hash: String; use_time: Option<Time> });
 message!(AttemptJson(LoginAttempt) { method: String; time: Option<Time> });
 message!(ActivityJson(LoginActivity) {
-    ; last_success: Option<AttemptJson>, last_failure: Option<AttemptJson>, failures_since_success: u64
+    ; last_success: Option<AttemptJson>, last_failure: Option<AttemptJson>, failures_since_success: u64,
+    second_factor_failures: u64
 });
 message!(ConsentJson(DatedConsent) {
     purpose: String, granted: bool;
@@ -323,7 +324,7 @@ mod tests {
             "raw_id": "AQ==", "public_key": "Ag==", "sign_count": 7, "transports": ["usb"],
             "backup_eligible": false, "backup_state": false, "user_verified": true, "aaguid": "Aw==",
             "user_handle": "BA==", "rp_id": "x.org", "attestation_object": "BQ==",
-            "attestation_client_data_json": "Bg==",
+            "attestation_client_data_json": "Bg==", "second_factor": true,
         });
         let line = json!({
             "credentials": [

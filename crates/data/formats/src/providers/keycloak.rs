@@ -235,6 +235,7 @@ mod tests {
             (&passkey.aaguid[..], &passkey.user_handle[..]),
             (&[1; 16][..], &b"u-1"[..])
         );
+        assert!(passkey.second_factor);
     }
 
     #[test]

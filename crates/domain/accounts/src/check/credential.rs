@@ -39,6 +39,17 @@ impl Check<'_> {
     /// Checks a login.
     pub(crate) fn validate_login(&mut self, login: &Login) {
         self.require(is_valid_name(&login.method, "_"), "method", INVALID_NAME_MESSAGE);
+        let is_named = login.waiver.as_ref().is_none_or(|why| is_valid_name(why, "_"));
+        self.require(
+            is_named,
+            "other_factors.second_factor_waiver",
+            INVALID_NAME_MESSAGE,
+        );
+        self.require(
+            !login.is_past || login.time.is_some(),
+            "time",
+            "is required with `is_past`",
+        );
         let latest = self.ctx.now.plus(CLOCK_SKEW_MS_MAX);
         self.require(
             login.time.is_none_or(|time| time <= latest),
@@ -51,6 +62,16 @@ impl Check<'_> {
             "must be SUCCESS, because the request names a credential that the login used up",
         );
     }
+}
+
+/// Checks the name of a login method.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn check_login_method(method: &str) -> Result<(), &'static str> {
+    is_valid_name(method, "_")
+        .then_some(())
+        .ok_or(INVALID_NAME_MESSAGE)
 }
 
 /// The violations that keep the credential `new` from being imported after the `earlier` ones.

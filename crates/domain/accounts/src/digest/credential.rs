@@ -4,12 +4,15 @@ use holdfast_types::{CredentialValue, Millis, Passkey, PasskeyDetails, RecoveryC
 
 use super::DigestInput;
 use crate::{
-    ConsumedLoginProof, ImportedCredential, Login, NewCredential, ReplaceCredential, UsedCredential,
+    ConsumedLoginProof, FirstFactor, ImportedCredential, Login, NewCredential, ReplaceCredential,
+    UsedCredential,
 };
 
 /// Marks imported credentials. No other data after an account can begin with this tag, so digests
 /// stay unambiguous.
 const CREDENTIALS_TAG: u8 = 0xfa;
+/// Marks what a login says about its other factors, and a passkey that is a second factor.
+const OTHER_FACTORS_TAG: u8 = 0xe8;
 
 impl DigestInput {
     /// Hashes the imported credentials only if there are any, so that requests of release 0.1.0
@@ -56,7 +59,23 @@ impl DigestInput {
             used,
             password,
             session,
+            first_factor,
+            waiver,
+            is_past,
         } = login;
+        if *first_factor != FirstFactor::Unknown || waiver.is_some() || *is_past {
+            self.put_tag(OTHER_FACTORS_TAG);
+            match first_factor {
+                FirstFactor::Unknown => self.put_tag(1),
+                FirstFactor::Verified => self.put_tag(2),
+                FirstFactor::Pending(token) => {
+                    self.put_tag(3);
+                    self.put_text(&token.0);
+                }
+            }
+            self.put_option(waiver.as_deref(), Self::put_text);
+            self.put_flag(*is_past);
+        }
         // These fields are hashed first, and only if they are set, so that the digests of earlier
         // releases stay the same.
         self.put_extension_fields(password.is_some() || session.is_some(), |hash| {
@@ -100,7 +119,11 @@ impl DigestInput {
             rp_id,
             attestation_object,
             attestation_client_data_json,
+            is_second_factor,
         } = details;
+        if *is_second_factor {
+            self.put_tag(OTHER_FACTORS_TAG);
+        }
         for flag in [backup_eligible, backup_state, user_verified] {
             self.put_option(*flag, Self::put_flag);
         }

@@ -97,10 +97,14 @@ pub(crate) fn replace_credential<V: View>(
 /// import.
 pub(super) fn replace_credential_value(
     credential: &mut Credential,
-    value: CredentialValue,
+    mut value: CredentialValue,
     now: Millis,
     imported: bool,
 ) {
+    // A service that saves a passkey again must not turn the account's second factor off.
+    if let (CredentialValue::Passkey(old), CredentialValue::Passkey(new)) = (&credential.value, &mut value) {
+        new.details.is_second_factor |= old.details.is_second_factor;
+    }
     if !has_same_secrets(&credential.value, &value) {
         credential.last_use_time = None;
         credential.imported = imported;

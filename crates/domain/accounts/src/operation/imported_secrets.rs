@@ -108,6 +108,7 @@ fn update_credential(ctx: &Context<'_>, old: &Credential, new: &Credential) -> C
 /// logins.
 fn merge_login_activity(stored: &LoginActivity, new: &LoginActivity) -> LoginActivity {
     let mut later = stored.clone();
+    later.second_factor_failures = stored.second_factor_failures.max(new.second_factor_failures);
     for (last, new_last) in [
         (&mut later.last_success, &new.last_success),
         (&mut later.last_failure, &new.last_failure),

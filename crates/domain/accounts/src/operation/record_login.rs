@@ -11,6 +11,7 @@ use holdfast_types::{
     Passkey, PasswordUse, Refusal, Rejection, Restriction, Totp,
 };
 
+use super::second_factor;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::limits::{CLOCK_SKEW_MS_MAX, LOGIN_ACTIVITY_WRITE_INTERVAL_MS, RESTRICTIONS_MAX};
 use crate::{ChangeKind, ConsumedLoginProof, Context, Login, Row, RowKey, View, kind};
@@ -38,7 +39,9 @@ pub(crate) fn record_login<'a, V: View>(
     let id = &draft.request.account;
     let standing = super::require_existing_account(draft.read_account_for_state(id)?)?;
     let state = standing.state();
-    if session.is_some() && state != AccountState::Active && !planted!("restricted-account-gets-a-session") {
+    let lets_in = login.succeeded && !login.is_past;
+    let must_be_active = session.is_some() || (lets_in && second_factor::checks_logins(draft));
+    if must_be_active && state != AccountState::Active && !planted!("restricted-account-gets-a-session") {
         return Err(Refusal::StateForbids { state }.into());
     }
     let attempt = LoginAttempt {
@@ -47,7 +50,16 @@ pub(crate) fn record_login<'a, V: View>(
     };
     let before = draft.read_with_pending_writes::<kind::Activity>(id)?;
     let mut activity = before.clone();
-    consume_login_credentials(draft, login, attempt.time, &mut activity)?;
+    let credentials = match lets_in || login.password.is_some() || login.used.is_some() {
+        true => draft.credentials_with_last_use(id, &activity)?,
+        false => Vec::new(),
+    };
+    if lets_in {
+        second_factor::admit(draft, login, (&standing, &credentials), &mut activity)?;
+    }
+    let is_guessing =
+        !login.succeeded && second_factor::count_failure(draft.ctx, login, &standing, &mut activity)?;
+    consume_login_credentials(draft, login, (credentials, attempt.time), &mut activity)?;
     // A login attempt dated in the future would stop failed logins from being counted until then.
     let latest = draft.ctx.now.plus(CLOCK_SKEW_MS_MAX);
     for last in [&mut activity.last_success, &mut activity.last_failure] {
@@ -66,7 +78,7 @@ pub(crate) fn record_login<'a, V: View>(
     let is_followed = draft.ctx.realm.config.mirror.is_some()
         && (login.used.as_ref())
             .is_some_and(|used| matches!(used.what, ConsumedLoginProof::RecoveryCode { .. }));
-    let effect = if is_too_many {
+    let effect = if is_too_many || is_guessing {
         let account = super::read_existing_account(draft)?;
         match with_lockout(draft.ctx, &account) {
             Some(restricted) => {
@@ -120,14 +132,10 @@ fn with_lockout(ctx: &Context<'_>, account: &Account) -> Option<Account> {
 fn consume_login_credentials<V: View>(
     draft: &mut PlanDraft<'_, V>,
     login: &Login,
-    time: Millis,
+    (mut credentials, time): (Vec<Credential>, Millis),
     activity: &mut LoginActivity,
 ) -> OpResult<(), V> {
-    if login.password.is_none() && login.used.is_none() {
-        return Ok(());
-    }
-    let account = &draft.request.account;
-    let (mut credentials, mut has_changed) = (draft.credentials_with_last_use(account, activity)?, false);
+    let (account, mut has_changed) = (&draft.request.account, false);
     for used in login.password.iter().chain(&login.used) {
         let credential = credentials.iter_mut().find(|credential| credential.id == used.id);
         let credential = credential.ok_or(Refusal::CredentialNotFound)?;

@@ -584,8 +584,8 @@ impl Default for HistorySection {
 pub struct AutomationSection {
     /// An upgrade is finalized once all nodes have run the new release for this long without a
     /// restart, seconds. Until then, you can roll back to the previous release, and requests that
-    /// need the new one are refused. 0 means that only `holdfast cluster upgrade --finalize`
-    /// finalizes an upgrade. Default: 259200, which is three days.
+    /// need the new one are refused. With 0, the default, only `holdfast cluster upgrade
+    /// --finalize` finalizes an upgrade, so that you can update your programs first.
     pub finalize_upgrade_after_s: u64,
     /// The target number of voters, an odd number. While there are fewer, a learner that has caught
     /// up is promoted. All other learners are standbys. 0 means that only operators promote.
@@ -617,7 +617,7 @@ pub struct AutomationSection {
 impl Default for AutomationSection {
     fn default() -> Self {
         AutomationSection {
-            finalize_upgrade_after_s: 3 * 86_400,
+            finalize_upgrade_after_s: 0,
             voters: 0,
             replace_after_s: 0,
             scrub_interval_s: 7 * 86_400,

@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use holdfast_accounts::limits::{IDENTIFIER_BYTES_MAX, PASSKEY_ID_BYTES_MAX};
 use holdfast_accounts::normalize::check_issuer;
-use holdfast_accounts::{LoginName, NewCredential, Operation, ReplaceCredential};
+use holdfast_accounts::{LoginName, NewCredential, Operation, PendingLogin, ReplaceCredential};
 use holdfast_types::{
     Account, AccountId, Actor, Credential, CredentialId, CredentialKind, CredentialValue, Identifier,
     IdentifierKind, ItemPlace, KeptSession, LoginActivity, LoginAttempt, Passkey, PasskeyDetails, RealmId,
     RecoveryCode, Rejection, Secret, Totp, TotpAlgorithm,
 };
 
-pub use self::logins::{complete_login, record_login};
+pub use self::logins::{BeginLogin, begin_login, complete_login, record_login};
 use super::accounts::{self, account_name, identifier_to_message, state};
 use super::check::{Check, optional_etag};
 use super::lifecycle::restriction_to_message;
@@ -169,6 +169,8 @@ pub enum LoginAccountSelector {
     Known(AccountId),
     /// The account that has the passkey with this id.
     Passkey(Vec<u8>),
+    /// The account of a pending login. `None`: the text is no such token.
+    Pending(Option<PendingLogin>),
 }
 
 /// A parsed GetLoginRecord request.
@@ -192,6 +194,7 @@ pub struct GetLoginRecord {
 pub fn get_login_record(message: v1::GetLoginRecordRequest) -> Result<GetLoginRecord, Rejection> {
     let mut check = Check::new();
     let account = match (message.name.is_empty(), message.passkey_raw_id.is_empty()) {
+        _ if !message.pending_login.is_empty() => parse_pending_selector(&mut check, &message),
         (true, true) => parse_identifier_selector(&mut check, &message),
         (true, false) => parse_passkey_selector(&mut check, &message),
         (false, _) => parse_name_selector(&mut check, &message),
@@ -221,6 +224,25 @@ fn reject_identifier_fields(check: &mut Check, message: &v1::GetLoginRecordReque
             check.wrong(field, format!("must be left out if `{by}` is set"));
         }
     }
+}
+
+/// Reads the realm and the account of a request with a `pending_login`.
+fn parse_pending_selector(
+    check: &mut Check,
+    message: &v1::GetLoginRecordRequest,
+) -> Option<(RealmId, LoginAccountSelector)> {
+    reject_identifier_fields(check, message, "pending_login");
+    if !message.name.is_empty() || !message.passkey_raw_id.is_empty() {
+        check.wrong(
+            "pending_login",
+            "cannot be set together with `name` or `passkey_raw_id`",
+        );
+    }
+    let pending = PendingLogin::parse(&message.pending_login);
+    Some((
+        check.realm_name("parent", &message.parent)?,
+        LoginAccountSelector::Pending(pending),
+    ))
 }
 
 /// Reads the realm and the account of a request with a `passkey_raw_id`.
@@ -267,7 +289,7 @@ fn parse_identifier_selector(
     if message.identifier.is_empty() {
         check.wrong(
             "identifier",
-            "is required, unless `name` or `passkey_raw_id` is set",
+            "is required, unless `name`, `passkey_raw_id` or `pending_login` is set",
         );
     }
     let value = check.limit_length("identifier", message.identifier.clone(), IDENTIFIER_BYTES_MAX);
@@ -357,6 +379,7 @@ fn passkey_to_message(passkey: Passkey, secret: impl Fn(Vec<u8>) -> Bytes) -> v1
         rp_id: details.rp_id,
         attestation_object: secret(details.attestation_object),
         attestation_client_data_json: secret(details.attestation_client_data_json),
+        second_factor: details.is_second_factor,
     }
 }
 
@@ -375,6 +398,7 @@ fn read_passkey(passkey: v1::Passkey) -> Passkey {
             rp_id: passkey.rp_id,
             attestation_object: passkey.attestation_object.into(),
             attestation_client_data_json: passkey.attestation_client_data_json.into(),
+            is_second_factor: passkey.second_factor,
         }),
     }
 }
@@ -467,6 +491,7 @@ pub fn activity_to_message(activity: LoginActivity) -> v1::LoginActivity {
         last_success: activity.last_success.map(attempt),
         last_failure: activity.last_failure.map(attempt),
         failures_since_success: activity.failures,
+        second_factor_failures: activity.second_factor_failures,
     }
 }
 
@@ -497,7 +522,6 @@ pub fn login_record(
             .map(|credential| to_message(credential, true))
             .collect(),
         activity: Some(activity_to_message(activity)),
-        consistency_token: Bytes::new(),
-        session_stamp: String::new(),
+        ..v1::GetLoginRecordResponse::default()
     }
 }

@@ -162,7 +162,8 @@ fn pending_upgrade_note(leader: Option<&v1::GetStatusResponse>) -> String {
     };
     // After a full stop, the release that ran before is too old to go back to.
     format!(
-        "\nthe last upgrade can be undone {until}, only to the previous release (`holdfast cluster upgrade`)"
+        "\nthe last upgrade can be undone {until}, only to the previous release. Its new checks of \
+         logins and bans are off until then (`holdfast cluster upgrade`)"
     )
 }
 

@@ -55,9 +55,8 @@ pub(super) fn add_credential(
             return Ok(());
         }
         "otp" | "totp" | "hotp" => parse_totp(&kind, &mut fields),
-        "webauthn" | "webauthn-passwordless" => {
-            parse_passkey(&mut fields, user).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned())
-        }
+        "webauthn" | "webauthn-passwordless" => parse_passkey(&mut fields, user, kind == "webauthn")
+            .ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned()),
         "recovery-authn-codes" => {
             parse_recovery_codes(&mut fields).ok_or_else(|| DAMAGED_CREDENTIAL_MESSAGE.to_owned())
         }
@@ -137,7 +136,7 @@ fn parse_totp(kind: &str, fields: &mut Fields) -> Result<Credential, String> {
 }
 
 /// A passkey, or a security key as a second factor. Keycloak stores both in the same way.
-fn parse_passkey(fields: &mut Fields, user: Option<&str>) -> Option<Credential> {
+fn parse_passkey(fields: &mut Fields, user: Option<&str>, second_factor: bool) -> Option<Credential> {
     let transports = fields.take("transports");
     let transports = transports
         .as_ref()
@@ -161,6 +160,7 @@ fn parse_passkey(fields: &mut Fields, user: Option<&str>) -> Option<Credential> 
             .as_bytes()
             .to_vec()
             .into(),
+        second_factor,
         ..v1::Passkey::default()
     };
     Some(v1::credential::Value::Passkey(passkey).into())

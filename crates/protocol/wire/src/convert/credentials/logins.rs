@@ -1,14 +1,47 @@
-//! Converts RecordLogin and CompleteLogin.
+//! Converts BeginLogin, RecordLogin and CompleteLogin.
 
-use holdfast_accounts::{ConsumedLoginProof, Login, Operation, UsedCredential};
-use holdfast_types::Rejection;
+use holdfast_accounts::{ConsumedLoginProof, FirstFactor, Login, Operation, UsedCredential};
+use holdfast_types::{AccountId, RealmId, Rejection, Secret, SessionStamp};
 
 use super::read_credential_id;
 use crate::convert::check::{Check, optional_etag};
 use crate::convert::mutations::{WriteRequest, build_request};
 use crate::convert::{time, transactions};
 use crate::v1;
+use crate::v1::other_factors::First;
 use crate::v1::record_login_request::Used;
+
+/// A parsed BeginLogin request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BeginLogin {
+    /// The realm that the request addresses.
+    pub realm: RealmId,
+    /// The account that the request addresses.
+    pub account: AccountId,
+    /// The method of the first factor.
+    pub method: String,
+    /// The stamp that the account had when the first factor was checked.
+    pub stamp: SessionStamp,
+}
+
+/// Parses and validates a BeginLogin request.
+pub fn begin_login(message: v1::BeginLoginRequest) -> Result<BeginLogin, Rejection> {
+    let mut check = Check::new();
+    let name = check.account_name("name", &message.name);
+    if let Err(why) = holdfast_accounts::check_login_method(&message.method) {
+        check.wrong("method", why);
+    }
+    let stamp = SessionStamp::parse(&message.session_stamp);
+    if stamp.is_none() {
+        check.wrong("session_stamp", "is required, as GetLoginRecord returns it");
+    }
+    check.finish(name.zip(stamp).map(|((realm, account), stamp)| BeginLogin {
+        realm,
+        account,
+        method: message.method,
+        stamp,
+    }))
+}
 
 /// Parses and validates a RecordLogin request.
 pub fn record_login(message: v1::RecordLoginRequest) -> Result<WriteRequest, Rejection> {
@@ -40,6 +73,8 @@ pub fn complete_login(mut message: v1::CompleteLoginRequest) -> Result<WriteRequ
         method: message.method,
         time: message.time,
         request_id: message.request_id,
+        other_factors: message.other_factors,
+        is_past: false,
         used: message.used.map(|used| match used {
             Factor::Passkey(used) => Used::Passkey(used),
             Factor::RecoveryCode(used) => Used::RecoveryCode(used),
@@ -75,12 +110,21 @@ fn read_login(
     };
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(None);
+    let other = message.other_factors.unwrap_or_default();
+    let first_factor = match other.first {
+        Some(First::PendingLogin(token)) => FirstFactor::Pending(Secret(token)),
+        Some(First::FirstFactorVerified(true)) => FirstFactor::Verified,
+        Some(First::FirstFactorVerified(false)) | None => FirstFactor::Unknown,
+    };
     let login = (|| {
         Some(Login {
             succeeded: succeeded?,
             method: message.method,
             time: time?,
             used: used?,
+            first_factor,
+            waiver: Some(other.second_factor_waiver).filter(|why| !why.is_empty()),
+            is_past: message.is_past,
             ..more
         })
     })();
