@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
-    CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, Millis, Realm, Refusal, Verification,
+    CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, IdentifierOrigin, Millis, Realm, Refusal,
+    Verification,
 };
 
 use crate::check::{IdentifierToAdd, RequestedIdentifier};
@@ -19,8 +20,14 @@ use crate::normalize::{
     current_canonical_form, is_legacy_form, is_same_identifier, is_same_mailbox, legacy_form_as_typed,
     other_legacy_forms,
 };
-use crate::operation::check_count_limit;
+use crate::operation::{LOCKED_OUT, check_count_limit};
 use crate::{Claim, ClaimState, IdentifierOperation, NewVerification, Operation, Row, RowKey, View};
+
+/// The origin of a new identifier, until `side_effects::origins` completes it.
+const LOCAL: IdentifierOrigin = IdentifierOrigin {
+    is_local: true,
+    gain_time: None,
+};
 
 /// The new list of an account's identifiers, while an operation builds it.
 /// [`IdentifierList::finish_and_update_claims`] chooses the primary ones.
@@ -79,6 +86,7 @@ impl IdentifierList {
             primary,
             login_enabled: new.login_enabled.unwrap_or(same_login),
             verification,
+            origin: same.as_ref().map_or(LOCAL, |same| same.origin),
             create_time: same.map_or(now, |same| same.create_time),
         };
         self.entries.push(IdentifierEntry {
@@ -299,7 +307,7 @@ fn acquire_claim<V: View>(
 /// Whether the request's account may take the identifier that `claim` reserves. A quarantine does
 /// not apply in two cases. One is mirroring, where the source database decides. The other is a
 /// redeemed `Return` code, which proves control of the identifier, unless the former owner has a
-/// restriction or a legal hold.
+/// ban or a legal hold.
 fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bool, V> {
     if claim.is_claimable_by(&draft.request.account, draft.ctx.safe_time()) {
         return Ok(true);
@@ -311,7 +319,10 @@ fn is_claimable<V: View>(draft: &PlanDraft<'_, V>, claim: &Claim) -> OpResult<bo
             ClaimState::Quarantined { .. },
         ) if redemption.purpose == CodePurpose::Return => {
             let former = draft.read_account_unguarded(&claim.owner)?;
-            Ok(former.is_none_or(|former| former.restrictions.is_empty() && former.legal_holds.is_empty()))
+            // Anyone can bring about a lockout, so it reserves nothing.
+            Ok(former.is_none_or(|former| {
+                former.restrictions.iter().all(|one| one.code == LOCKED_OUT) && former.legal_holds.is_empty()
+            }))
         }
         _ => Ok(false),
     }
@@ -507,6 +518,7 @@ mod tests {
                 login_enabled: true,
                 verification: None,
                 create_time: Millis(time),
+                origin: Default::default(),
             },
             wish,
             index: None,

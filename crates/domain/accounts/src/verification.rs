@@ -5,7 +5,9 @@
 //! reveal the code if it also contained that id. Therefore the request is recorded under another id
 //! ([`recorded_request_id`]).
 
-use holdfast_types::{AccountId, Caller, CanonicalIdentifier, Realm, RequestId, Secret, VerificationCode};
+use holdfast_types::{
+    Account, AccountId, Caller, CanonicalIdentifier, Realm, RequestId, Secret, VerificationCode,
+};
 
 /// The length of a code: 128 bits in hexadecimal.
 const CODE_CHARACTERS: usize = 32;
@@ -40,6 +42,19 @@ pub fn verification_code(
 /// Whether `code` matches the hash in `stored`.
 pub fn matches_stored_code(stored: &VerificationCode, code: &Secret<String>) -> bool {
     stored.hash == hash_of_code(code)
+}
+
+/// Where a code must be sent: the account's identifier as it is stored, or the one that the code
+/// adds. `None`: the account has lost the identifier.
+pub fn code_recipient<'a>(
+    realm: &Realm,
+    account: &'a Account,
+    code: &'a VerificationCode,
+) -> Option<&'a str> {
+    let mut own = account.identifiers.iter();
+    let own = own.find(|one| hash_of_identifier(realm, &one.canonical) == code.identifier);
+    let pending = code.pending.as_ref().map(|pending| pending.value.as_str());
+    own.map(|own| own.value.as_str()).or(pending)
 }
 
 /// The stored form of a code. A code cannot be guessed, so its hash needs neither a key nor a salt.

@@ -40,6 +40,9 @@ pub struct Account {
     /// increases each time. `0`: never. Callers cannot see it.
     #[serde(default)]
     pub sessions_ended_ms: u64,
+    /// When a takeover was last handled. The value increases each time, and nothing clears it.
+    #[serde(default)]
+    pub secure_time: Option<Millis>,
     /// When the account was created.
     pub create_time: Millis,
     /// When the account last changed.
@@ -92,6 +95,7 @@ impl Account {
             deletion: None,
             merge: None,
             sessions_ended_ms: 0,
+            secure_time: None,
             create_time,
             update_time,
         }

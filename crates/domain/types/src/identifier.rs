@@ -109,6 +109,37 @@ pub struct Identifier {
     pub verification: Option<Verification>,
     /// When the identifier was added to the account.
     pub create_time: Millis,
+    /// How the account came by the identifier. Callers cannot see or set it.
+    #[serde(default)]
+    pub origin: IdentifierOrigin,
+}
+
+impl Identifier {
+    /// When the account gained the identifier as the way in that it now is: when it was added,
+    /// merged, moved, verified, respelled or enabled for logins, whichever came last.
+    pub fn gain_time(&self) -> Millis {
+        self.origin.gain_time.unwrap_or_else(|| self.apparent_gain_time())
+    }
+
+    /// Sets [`Self::gain_time`]. It takes no space if the identifier's other times show it.
+    pub fn set_gain_time(&mut self, time: Millis) {
+        self.origin.gain_time = (time != self.apparent_gain_time()).then_some(time);
+    }
+
+    fn apparent_gain_time(&self) -> Millis {
+        let verified = self.verification.as_ref().map(|proof| proof.time);
+        self.create_time.max(verified.unwrap_or_default())
+    }
+}
+
+/// How an account came by an identifier. The default is that of an import, and of rows that were
+/// stored before origins were.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct IdentifierOrigin {
+    /// Whether a request other than an import brought the identifier.
+    pub is_local: bool,
+    /// See [`Identifier::gain_time`]. `None`: the identifier's other times show it.
+    pub gain_time: Option<Millis>,
 }
 
 /// Proof that the owner controls an identifier.

@@ -1,7 +1,7 @@
 //! Codes with which the owner of an identifier proves control of it, such as one in a link that was
 //! sent to an email address.
 
-use crate::{IdentifierKind, Millis, Realm, Secret};
+use crate::{IdentifierKind, Millis, Realm, Secret, SessionStamp};
 
 /// What redeeming a code does, besides verifying its identifier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -54,6 +54,8 @@ pub struct VerificationCode {
     /// The realm's [`code_generation`](Realm::code_generation) when the code was created. A later
     /// generation invalidates the code, unless its purpose is only to verify.
     pub generation: u64,
+    /// The account's session stamp right after the redemption, so that a retry gets no newer one.
+    pub session_stamp: Option<SessionStamp>,
 }
 
 impl VerificationCode {

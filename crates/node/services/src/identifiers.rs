@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, View as _, kind};
+use holdfast_accounts::{self as accounts, IdentifierOperation, Operation, Versioned, View as _, kind};
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_calls::Calls;
@@ -11,8 +11,9 @@ use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::ExecuteOnLeader;
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
+use holdfast_node_shard::write::Done;
 use holdfast_storage::engine::EngineError;
-use holdfast_types::{FieldViolation, Rejection, RequestId, Secret};
+use holdfast_types::{FieldViolation, Realm, Rejection, RequestId, Secret, VerificationCode};
 use holdfast_wire::convert::reads::LOOKUP_VALUE_FIELD;
 use holdfast_wire::convert::{accounts as account_messages, identifiers as messages, time};
 use holdfast_wire::status::Reason;
@@ -68,9 +69,18 @@ impl ExecuteOnLeader<Service> for v1::RedeemVerificationCodeRequest {
         permit: Option<Arc<Permit>>,
     ) -> Result<v1::RedeemVerificationCodeResponse, Failure> {
         let mutation = messages::redeem_verification_code(self)?;
-        let mask = mutation.mask.clone();
+        let Operation::Identifier(IdentifierOperation::RedeemCode(redemption)) = &mutation.operation else {
+            return Err(Failure::new(
+                Reason::Internal,
+                "the request does not redeem a code",
+            ));
+        };
+        let (code, mask) = (redemption.code.clone(), mutation.mask.clone());
         let (realm, done) = execute(calls, mutation, call, permit).await?;
+        let stored = StoredCodes::read(calls, &done)?;
+        let stamp = stored.find(&code).and_then(|stored| stored.session_stamp);
         Ok(v1::RedeemVerificationCodeResponse {
+            session_stamp: stamp.map(|stamp| stamp.to_string()).unwrap_or_default(),
             account: Some(mask.apply(account_messages::to_message(&realm, done.account))),
             revision: done.revision,
             consistency_token: calls.shard.token(done.realm, done.index),
@@ -101,22 +111,45 @@ impl ExecuteOnLeader<Service> for v1::CreateVerificationCodeRequest {
             ));
         };
         let (_, done) = execute(calls, mutation, call, permit).await?;
+        let codes = StoredCodes::read(calls, &done)?;
+        let realm = &codes.realm.value;
+        let code = accounts::verification_code(realm, &call.caller, &done.account.id, &seed);
+        let stored = codes.find(&code);
+        let recipient = stored.and_then(|stored| accounts::code_recipient(realm, &done.account, stored));
+        Ok(v1::CreateVerificationCodeResponse {
+            expire_time: stored.map(|stored| time::timestamp(stored.expire_time)),
+            recipient: recipient.unwrap_or_default().to_owned(),
+            code: code.0,
+            revision: done.revision,
+            consistency_token: calls.shard.token(done.realm, codes.index),
+        })
+    }
+}
+
+/// The codes of an account after a request. Responses come from them, so a retry gets the same one.
+struct StoredCodes {
+    realm: Arc<Versioned<Realm>>,
+    codes: Vec<VerificationCode>,
+    /// The log index at which they were read.
+    index: u64,
+}
+
+impl StoredCodes {
+    fn read(calls: &Calls, done: &Done) -> Result<Self, Failure> {
         let unreadable = |error: EngineError| calls.shard.stop_on_unreadable_row(&error);
         let (view, index) = calls.shard.group.view_at().map_err(unreadable)?;
         let realm = realms::by_number(&calls.shard, &view, done.realm)?;
-        let account = &done.account.id;
-        let code = accounts::verification_code(&realm.value, &call.caller, account, &seed);
         let rows = calls.shard.rows(view, realm.clone());
-        let codes = rows.get::<kind::VerificationCodes>(account).map_err(unreadable)?;
+        let codes = rows
+            .get::<kind::VerificationCodes>(&done.account.id)
+            .map_err(unreadable)?;
         let codes = codes.map(|row| row.value).unwrap_or_default();
-        let stored = codes
+        Ok(StoredCodes { realm, codes, index })
+    }
+
+    fn find(&self, code: &Secret<String>) -> Option<&VerificationCode> {
+        self.codes
             .iter()
-            .find(|stored| accounts::matches_stored_code(stored, &code));
-        Ok(v1::CreateVerificationCodeResponse {
-            expire_time: stored.map(|stored| time::timestamp(stored.expire_time)),
-            code: code.0,
-            revision: done.revision,
-            consistency_token: calls.shard.token(done.realm, index),
-        })
+            .find(|stored| accounts::matches_stored_code(stored, code))
     }
 }

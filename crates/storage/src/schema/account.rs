@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use holdfast_accounts::Versioned;
 use holdfast_types::{
-    Account, AccountId, Attribute, AttributeValue, CanonicalIdentifier, Deletion, Family, Identifier, Millis,
-    Realm, RealmNumber, RowKind, Slot, Verification,
+    Account, AccountId, Attribute, AttributeValue, CanonicalIdentifier, Deletion, Family, Identifier,
+    IdentifierOrigin, Millis, Realm, RealmNumber, RowKind, Slot, Verification,
 };
 use prost::encoding::{self, DecodeContext};
 use prost::{DecodeError, Message};
@@ -128,6 +128,7 @@ pub(super) fn encode_with_creation_record(account: &Account, creation: Option<pr
         deletion: account.deletion.map(deletion_to_proto),
         merge: account.merge.as_ref().map(merge::merge_to_proto),
         sessions_ended_ms: account.sessions_ended_ms,
+        secure_time_ms: account.secure_time.unwrap_or_default().0,
         body: encode_message(&body),
         creation,
     })
@@ -205,6 +206,7 @@ fn decode_body(
         deletion: header.deletion.map(deletion_from_proto),
         merge: header.merge.map(merge::merge_from_proto).transpose()?,
         sessions_ended_ms: header.sessions_ended_ms,
+        secure_time: time_unless_zero(header.secure_time_ms),
         create_time: Millis(header.create_time_ms),
         update_time: Millis(header.update_time_ms),
     })
@@ -311,6 +313,8 @@ fn identifier_to_proto(identifier: &Identifier) -> proto::Identifier {
                 time_ms: verification.time.0,
             }),
         create_time_ms: identifier.create_time.0,
+        local: identifier.origin.is_local,
+        gain_time_ms: identifier.origin.gain_time.unwrap_or_default().0,
     }
 }
 
@@ -330,7 +334,15 @@ fn identifier_from_proto(identifier: proto::Identifier) -> Result<Identifier, Da
             time: Millis(verification.time_ms),
         }),
         create_time: Millis(identifier.create_time_ms),
+        origin: IdentifierOrigin {
+            is_local: identifier.local,
+            gain_time: time_unless_zero(identifier.gain_time_ms),
+        },
     })
+}
+
+fn time_unless_zero(ms: u64) -> Option<Millis> {
+    (ms > 0).then_some(Millis(ms))
 }
 
 fn attribute_to_proto(attribute: &Attribute) -> proto::Attribute {
@@ -450,6 +462,7 @@ mod tests {
                     time: Millis(3),
                 }),
                 create_time: Millis(4),
+                origin: Default::default(),
             }],
             attributes: BTreeMap::from([(
                 "n".into(),
@@ -475,6 +488,7 @@ mod tests {
             create_time: Millis(9),
             update_time: Millis(10),
             sessions_ended_ms: 0,
+            secure_time: None,
         };
         assert_eq!(hex(&key(&realm, &account.id)), "0000be5a00000007616e6e");
         assert_eq!(
@@ -491,6 +505,18 @@ mod tests {
                 "32060a016b120176",                         // label
             )
         );
+        let mut secured = account;
+        secured.secure_time = Some(Millis(11));
+        secured.identifiers[0].origin = IdentifierOrigin {
+            is_local: true,
+            gain_time: Some(Millis(12)),
+        };
+        let bytes = hex(&encode(&secured));
+        assert!(
+            bytes.contains("48045001580c") && bytes.ends_with("580b"),
+            "{bytes}"
+        );
+        assert_eq!(decode(secured.id.clone(), encode(&secured)), Ok(secured));
     }
 
     #[test]

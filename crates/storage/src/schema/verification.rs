@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use holdfast_types::{
-    AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, VerificationCode,
+    AccountId, CodePurpose, Family, Millis, PendingIdentifier, Realm, RowKind, Secret, SessionStamp,
+    VerificationCode,
 };
 
 use super::{Damaged, credential, decode_identifier_kind, decode_message, encode_message, to_array};
@@ -34,6 +35,9 @@ pub fn encode(codes: &[VerificationCode]) -> Bytes {
         }
         .into(),
         generation: code.generation,
+        session_stamp: code
+            .session_stamp
+            .map_or_else(Bytes::new, |stamp| stamp.0.to_vec().into()),
         pending: code.pending.clone().map(|pending| proto::PendingIdentifier {
             kind: pending.kind as i32,
             issuer: pending.issuer,
@@ -55,7 +59,10 @@ pub fn decode(record: Bytes) -> Result<Vec<VerificationCode>, Damaged> {
 }
 
 fn from_proto(code: proto::VerificationCode) -> Result<VerificationCode, Damaged> {
+    let stamp = Some(&code.session_stamp).filter(|stamp| !stamp.is_empty());
+    let stamp = stamp.map(|stamp| to_array(FAMILY, "a session stamp", stamp));
     Ok(VerificationCode {
+        session_stamp: stamp.transpose()?.map(SessionStamp),
         hash: Secret(to_array(FAMILY, "the hash of a verification code", &code.hash)?),
         identifier: to_array(FAMILY, "the hash of an identifier", &code.identifier)?,
         method: code.method,
@@ -147,5 +154,14 @@ mod tests {
             ..code(None)
         };
         assert_eq!(hex(&encode(&[after_a_restore])), format!("0a4c{head}40ac02"));
+        let redeemed = [VerificationCode {
+            session_stamp: Some(SessionStamp([6; 16])),
+            ..code(None)
+        }];
+        assert_eq!(
+            hex(&encode(&redeemed)),
+            format!("0a5b{head}4a10{}", "06".repeat(16))
+        );
+        assert_eq!(decode(encode(&redeemed)), Ok(redeemed.to_vec()));
     }
 }

@@ -43,6 +43,21 @@ pub(crate) fn is_same_mailbox(one: &str, other: &str) -> bool {
     local(one) == local(other)
 }
 
+/// Whether two addresses differ at most in ASCII case and Unicode composition.
+pub(crate) fn is_same_spelling(one: &str, other: &str) -> bool {
+    let spelling = |address: &str| {
+        let address = address.trim();
+        // NFC also turns a few look-alikes into ASCII, such as the Kelvin sign into a K.
+        let is_look_alike = |c: &char| !c.is_ascii() && std::iter::once(*c).nfc().all(|c| c.is_ascii());
+        let look_alikes: String = address.chars().filter(is_look_alike).collect();
+        (
+            look_alikes,
+            address.nfc().collect::<String>().to_ascii_lowercase(),
+        )
+    };
+    spelling(one) == spelling(other)
+}
+
 fn canonicalize_local_part(local: &str, case_insensitive: bool) -> Result<String, String> {
     let local = match case_insensitive {
         true if local.is_ascii() => local.to_ascii_lowercase(),

@@ -25,7 +25,7 @@ use holdfast_types::{CanonicalIdentifier, Identifier, IdentifierKind, RealmConfi
 use crate::limits::{IDENTIFIER_BYTES_MAX, ISSUER_BYTES_MAX};
 use crate::{IdentifierRef, NewIdentifier};
 
-pub(crate) use email::is_same_mailbox;
+pub(crate) use email::{is_same_mailbox, is_same_spelling};
 pub use phone::is_region;
 pub(crate) use searched::{
     is_in_script_without_spaces, national_digits, phone_digits, strip_punctuation, to_searchable,

@@ -1,19 +1,25 @@
 //! Verification codes. Each is created for a purpose, and redeeming it carries out that purpose
 //! atomically. `side_effects::codes` handles the changes that invalidate a code early.
+//!
+//! Anyone can sign up with another person's address. So the *first proof* of an account, a code
+//! that grants access while no identifier is verified, revokes what was set up before it.
 
-use holdfast_markers::planted;
+use holdfast_markers::{planted, reached};
 use holdfast_types::{
-    Account, CanonicalIdentifier, CodePurpose, Identifier, Millis, PendingIdentifier, Realm, Refusal,
-    Verification, VerificationCode,
+    Account, CanonicalIdentifier, CodePurpose, Identifier, IdentifierKind, Millis, PendingIdentifier, Realm,
+    Refusal, Verification, VerificationCode,
 };
 
 use super::credentials::set_password;
+use super::secure::TAKEOVER;
 use super::undelete::require_reversible_deletion;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::VERIFICATION_CODES_MAX;
+use crate::normalize::is_same_spelling;
 use crate::side_effects::{invalidate_codes, store_codes};
 use crate::verification::{hash_of_code, hash_of_identifier, matches_stored_code, verification_code};
+use crate::ways_in::{self, Suspects};
 use crate::{
     ChangeKind, NewIdentifier, NewVerification, NewVerificationCode, Redemption, RequiredRight, View, kind,
 };
@@ -30,7 +36,8 @@ pub(super) fn create_code<'a, V: View>(
     let mut list = IdentifierList::of(&account.identifiers);
     let listed = list.remove(&named);
     if let Some(listed) = &listed {
-        require_trusted_code_recipient(&account, listed, new.purpose)?;
+        require_trusted_code_recipient(draft, &account, listed, new.purpose)?;
+        require_stored_spelling(listed, &new.identifier.value)?;
     }
     let replaced = replaced
         .map(|old| list.remove(&old).ok_or(IDENTIFIER_NOT_FOUND))
@@ -43,7 +50,7 @@ pub(super) fn create_code<'a, V: View>(
     };
     let (identifier, pending) = match listed {
         Some(listed) => (listed.canonical, pending.replaces.map(|_| pending)),
-        None if code_may_add_identifier(draft, new.purpose)? => {
+        None if code_may_add_identifier(draft, &account, new.purpose)? => {
             let wanted = to_verified_identifier(&pending, &new.method);
             (
                 draft.check.validate_pending_identifier(&wanted)?.named.canonical,
@@ -64,6 +71,7 @@ pub(super) fn create_code<'a, V: View>(
         purpose: new.purpose,
         pending,
         generation: realm.code_generation,
+        session_stamp: None,
     });
     store_codes(draft, &account.id, codes);
     if new.purpose.grants_access() {
@@ -82,6 +90,11 @@ fn read_account_for_code<V: View>(
     purpose: CodePurpose,
 ) -> OpResult<Account, V> {
     let account = super::read_existing_account(draft)?;
+    // Until support has lifted this restriction, the intruder may still read the owner's mail.
+    if account.restrictions.iter().any(|one| one.code == TAKEOVER) && !planted!("code-during-takeover") {
+        let state = account.state();
+        return Err(Refusal::StateForbids { state }.into());
+    }
     match account.deletion {
         Some(_) if purpose == CodePurpose::Return => {
             require_reversible_deletion(&account, draft.ctx.safe_time())?
@@ -91,24 +104,64 @@ fn read_account_for_code<V: View>(
     Ok(account)
 }
 
-/// Whether a code with this purpose may target an identifier that the account lacks. That is
-/// forbidden if the code also grants access and the account already has credentials.
-fn code_may_add_identifier<V: View>(draft: &mut PlanDraft<'_, V>, purpose: CodePurpose) -> OpResult<bool, V> {
-    Ok(purpose.adds_identifier() && (!purpose.grants_access() || draft.credentials()?.is_empty()))
+/// Whether a code with this purpose may target an identifier that the account lacks. A code that
+/// also grants access may only if the account is nobody's yet.
+fn code_may_add_identifier<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    account: &Account,
+    purpose: CodePurpose,
+) -> OpResult<bool, V> {
+    if !purpose.adds_identifier() || !purpose.grants_access() {
+        return Ok(purpose.adds_identifier());
+    }
+    Ok(draft.credentials()?.is_empty()
+        && !is_proved(account)
+        && account.secure_time.is_none()
+        && !has_imported_way_in(draft, account)?)
 }
 
-/// Refuses a code that grants access if its recipient `to` is unverified and the account has a
-/// verified identifier. The unverified identifier may be mistyped, or belong to someone else.
-fn require_trusted_code_recipient(
+/// Refuses a code that grants access if its recipient `to` is unverified, and may not be the person
+/// who has the account's other ways in. The identifier may be mistyped, or belong to someone else.
+fn require_trusted_code_recipient<V: View>(
+    draft: &mut PlanDraft<'_, V>,
     account: &Account,
     to: &Identifier,
     purpose: CodePurpose,
-) -> Result<(), Refusal> {
-    let has_owner = account.identifiers.iter().any(|one| one.verification.is_some());
-    match purpose.grants_access() && has_owner && to.verification.is_none() {
-        true => Err(IDENTIFIER_NOT_FOUND),
+) -> OpResult<(), V> {
+    if !purpose.grants_access() || to.verification.is_some() {
+        return Ok(());
+    }
+    // Imported ways in outlast a first proof, and the import vouches only for its own identifiers.
+    match is_proved(account) || (to.origin.is_local && has_imported_way_in(draft, account)?) {
+        true => Err(IDENTIFIER_NOT_FOUND.into()),
         false => Ok(()),
     }
+}
+
+fn is_proved(account: &Account) -> bool {
+    account.identifiers.iter().any(|one| one.verification.is_some())
+}
+
+/// Whether an identifier lets its holder in. A user name needs a credential for that.
+fn is_way_in(identifier: &Identifier) -> bool {
+    identifier.canonical.kind != IdentifierKind::Username
+}
+
+fn has_imported_way_in<V: View>(draft: &mut PlanDraft<'_, V>, account: &Account) -> OpResult<bool, V> {
+    let mut identifiers = account.identifiers.iter();
+    Ok(identifiers.any(|one| is_way_in(one) && !one.origin.is_local)
+        || draft.credentials()?.iter().any(|one| one.imported))
+}
+
+/// Refuses another spelling of an email address. The caller may mail the code to what was typed,
+/// and that may be a stranger's mailbox.
+fn require_stored_spelling(stored: &Identifier, typed: &str) -> Result<(), Refusal> {
+    let differs = stored.canonical.kind == IdentifierKind::Email && !is_same_spelling(&stored.value, typed);
+    if differs && !planted!("code-for-another-spelling") {
+        reached!("codes.spelling-differs");
+        return Err(Refusal::IdentifierSpellingDiffers);
+    }
+    Ok(())
 }
 
 /// Evicts old codes instead of refusing new ones: anyone can request codes, so a refusal could lock
@@ -142,7 +195,12 @@ pub(super) fn redeem_verification_code<V: View>(
     let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
-    after.identifiers = identifiers_after_verification(draft, &before, &code)?;
+    let is_first_proof = code.purpose.grants_access() && !is_proved(&before);
+    let list = match is_first_proof && !planted!("first-proof-keeps-stranger") {
+        true => revoke_what_came_before_the_proof(draft, &before, &code)?,
+        false => IdentifierList::of(&before.identifiers),
+    };
+    after.identifiers = identifiers_after_verification(draft, &before, list, &code)?;
     if let Some((id, hash)) = &redemption.password {
         set_password(draft, *id, hash)?;
     }
@@ -162,6 +220,26 @@ pub(super) fn redeem_verification_code<V: View>(
         (None, _) => ChangeKind::IdentifiersChanged,
     };
     Ok(AccountEffect::new(kind, Some(before), after))
+}
+
+/// Revokes what a stranger may have set up, and returns the identifiers that stay.
+fn revoke_what_came_before_the_proof<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    account: &Account,
+    code: &VerificationCode,
+) -> OpResult<IdentifierList, V> {
+    reached!("codes.first-proof");
+    let realm = draft.ctx.realm;
+    let suspects = Suspects {
+        identifier: &|one| {
+            one.origin.is_local
+                && is_way_in(one)
+                && !identifier_matches_hash(realm, &one.canonical, code.identifier)
+        },
+        credential: |one| !one.imported,
+        collections: &[],
+    };
+    ways_in::revoke(draft, account, &suspects)
 }
 
 /// Marks a valid code as used, and returns it.
@@ -195,14 +273,14 @@ fn consume_code<V: View>(
     Ok(taken)
 }
 
-/// The account's identifiers after the code's identifier is verified, and added if necessary.
+/// The identifiers in `list` after the code's identifier is verified, and added if necessary.
 fn identifiers_after_verification<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &Account,
+    mut list: IdentifierList,
     code: &VerificationCode,
 ) -> OpResult<Vec<Identifier>, V> {
     let (realm, now) = (draft.ctx.realm, draft.ctx.now);
-    let mut list = IdentifierList::of(&account.identifiers);
     let replaced = code.pending.as_ref().and_then(|pending| pending.replaces);
     let replaced = replaced
         .map(|hash| find_identifier_by_hash(realm, account, hash).ok_or(IDENTIFIER_NOT_FOUND))
@@ -215,14 +293,14 @@ fn identifiers_after_verification<V: View>(
         &code.pending,
     ) {
         (Some(own), _) => {
-            require_trusted_code_recipient(account, own, code.purpose)?;
+            require_trusted_code_recipient(draft, account, own, code.purpose)?;
             let proof = Verification {
                 method: code.method.clone(),
                 time: now,
             };
             list.verify(&own.canonical, &proof);
         }
-        (None, Some(pending)) if code_may_add_identifier(draft, code.purpose)? => {
+        (None, Some(pending)) if code_may_add_identifier(draft, account, code.purpose)? => {
             let new = to_verified_identifier(pending, &code.method);
             let wanted = draft.check.validate_pending_identifier(&new)?;
             // The realm's rules may have changed, so that the spelling now means a different phone

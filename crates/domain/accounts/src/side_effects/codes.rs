@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use holdfast_markers::planted;
-use holdfast_types::{Account, AccountId, CodePurpose, Identifier, VerificationCode};
+use holdfast_types::{Account, AccountId, CodePurpose, Identifier, SessionStamp, VerificationCode};
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::normalize::is_same_mailbox;
-use crate::verification::hash_of_identifier;
-use crate::{Row, RowKey, View, kind};
+use crate::verification::{hash_of_identifier, matches_stored_code};
+use crate::{IdentifierOperation, Operation, Row, RowKey, View, kind};
 
 /// Invalidates the codes that a change of the account's record makes obsolete. A deletion or
 /// undeletion invalidates all. Adding or removing an identifier invalidates its codes, so a code
@@ -62,6 +62,27 @@ pub(super) fn invalidate_codes_on_password_change<V: View>(
     invalidate_codes(draft, account, |code| {
         code.purpose != CodePurpose::Verify || !unverified.contains(&code.identifier)
     })
+}
+
+/// If the request redeems a code of this account, stores the resulting session stamp with the code.
+pub(super) fn record_stamp_of_redemption<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    after: &Account,
+) -> OpResult<(), V> {
+    let request = draft.request;
+    if let Operation::Identifier(IdentifierOperation::RedeemCode(redemption)) = &request.operation
+        && request.account == after.id
+    {
+        let mut codes = draft.read_with_pending_writes::<kind::VerificationCodes>(&after.id)?;
+        if let Some(code) = codes
+            .iter_mut()
+            .find(|code| matches_stored_code(code, &redemption.code))
+        {
+            code.session_stamp = Some(SessionStamp::of(draft.ctx.realm, after));
+        }
+        store_codes(draft, &after.id, codes);
+    }
+    Ok(())
 }
 
 fn identifier_hashes<'i, V: View>(
