@@ -18,8 +18,11 @@ import dev.holdfast.v1.ListAccountsRequest;
 import dev.holdfast.v1.ListAccountsResponse;
 import dev.holdfast.v1.LookupAccountRequest;
 import dev.holdfast.v1.LookupAccountResponse;
+import dev.holdfast.v1.MergeAccountsRequest;
+import dev.holdfast.v1.MergeAccountsResponse;
 import dev.holdfast.v1.RemoveRestrictionRequest;
 import dev.holdfast.v1.RemoveRestrictionResponse;
+import dev.holdfast.v1.SecureAccountResponse;
 import dev.holdfast.v1.TransactRequest;
 import dev.holdfast.v1.TransactResponse;
 import dev.holdfast.v1.UndeleteAccountRequest;
@@ -140,22 +143,32 @@ public final class Accounts {
 
   /** Suspends an account for a reason such as {@code fraud}. */
   public Account restrict(String id, String code) {
-    return restricting(id, code, null).await();
+    return restricting(restriction(id, code)).await();
   }
 
   /** As {@link #restrict(String, String)}, without blocking. */
   public CompletableFuture<Account> restrictAsync(String id, String code) {
-    return restricting(id, code, null).handOver();
+    return restricting(restriction(id, code)).handOver();
   }
 
-  /** Suspends an account for a while. */
+  /** Suspends an account for a while. This never shortens a restriction that it has. */
   public Account restrict(String id, String code, Duration length) {
-    return restricting(id, code, Objects.requireNonNull(length)).await();
+    return restricting(restriction(id, code, length)).await();
   }
 
   /** As {@link #restrict(String, String, Duration)}, without blocking. */
   public CompletableFuture<Account> restrictAsync(String id, String code, Duration length) {
-    return restricting(id, code, Objects.requireNonNull(length)).handOver();
+    return restricting(restriction(id, code, length)).handOver();
+  }
+
+  /** As {@link #restrict(String, String, Duration)}, even if that ends the restriction sooner. */
+  public Account shorten(String id, String code, Duration length) {
+    return restricting(restriction(id, code, length).setShorten(true)).await();
+  }
+
+  /** As {@link #shorten}, without blocking. */
+  public CompletableFuture<Account> shortenAsync(String id, String code, Duration length) {
+    return restricting(restriction(id, code, length).setShorten(true)).handOver();
   }
 
   /** Ends a restriction. The account is active again if it has no other. */
@@ -166,6 +179,44 @@ public final class Accounts {
   /** As {@link #unrestrict}, without blocking. */
   public CompletableFuture<Account> unrestrictAsync(String id, String code) {
     return unrestricting(id, code).handOver();
+  }
+
+  /**
+   * Takes an account back from an intruder, as one change. It ends sessions and codes, revokes all
+   * credentials, and removes the identifiers that were added since the takeover. Remove the
+   * restriction {@code takeover} once the owner controls the mailbox.
+   */
+  public Account secure(String id, Takeover takeover) {
+    return securing(id, takeover).await();
+  }
+
+  /** As {@link #secure}, without blocking. */
+  public CompletableFuture<Account> secureAsync(String id, Takeover takeover) {
+    return securing(id, takeover).handOver();
+  }
+
+  /**
+   * Merges another account into the survivor, and returns the survivor. It fails with
+   * MERGE_CONFLICT if both have a value for one attribute or item.
+   */
+  public Account merge(String survivorId, String otherId) {
+    return merging(survivorId, otherId, false).await();
+  }
+
+  /** As {@link #merge}, without blocking. */
+  public CompletableFuture<Account> mergeAsync(String survivorId, String otherId) {
+    return merging(survivorId, otherId, false).handOver();
+  }
+
+  /** As {@link #merge}, but the survivor's value stays where both have one. */
+  public Account mergeKeepingSurvivorValues(String survivorId, String otherId) {
+    return merging(survivorId, otherId, true).await();
+  }
+
+  /** As {@link #mergeKeepingSurvivorValues}, without blocking. */
+  public CompletableFuture<Account> mergeKeepingSurvivorValuesAsync(
+      String survivorId, String otherId) {
+    return merging(survivorId, otherId, true).handOver();
   }
 
   /** All accounts that have not been purged. */
@@ -192,7 +243,7 @@ public final class Accounts {
     return name.isEmpty() ? null : name.substring(name.lastIndexOf('/') + 1);
   }
 
-  private static IdentifierReference external(String issuer, String subject) {
+  static IdentifierReference external(String issuer, String subject) {
     return IdentifierReference.newBuilder()
         .setKind(IdentifierKind.IDENTIFIER_KIND_EXTERNAL)
         .setIssuer(issuer)
@@ -265,21 +316,43 @@ public final class Accounts {
             .setUpdateMask(change.getUpdateMask())
             .putAllSetAttributes(change.getSetAttributesMap())
             .addAllRemoveAttributes(change.getRemoveAttributesList())
+            .addAllLiftRestrictions(change.getLiftRestrictionsList())
             .build();
     return client
         .start(AccountServiceGrpc.getUpdateAccountMethod(), request, false)
         .map(UpdateAccountResponse::getAccount);
   }
 
-  private Pending<Account> restricting(String id, String code, Duration length) {
-    var request =
-        AddRestrictionRequest.newBuilder().setName(holdfast.accountName(id)).setCode(code);
-    if (length != null) {
-      request.setDuration(Values.duration(length));
-    }
+  private AddRestrictionRequest.Builder restriction(String id, String code) {
+    return AddRestrictionRequest.newBuilder().setName(holdfast.accountName(id)).setCode(code);
+  }
+
+  private AddRestrictionRequest.Builder restriction(String id, String code, Duration length) {
+    return restriction(id, code).setDuration(Values.duration(Objects.requireNonNull(length)));
+  }
+
+  private Pending<Account> restricting(AddRestrictionRequest.Builder request) {
     return holdfast
         .start(LifecycleServiceGrpc.getAddRestrictionMethod(), request.build(), false)
         .map(AddRestrictionResponse::getAccount);
+  }
+
+  private Pending<Account> securing(String id, Takeover takeover) {
+    var request = takeover.request.toBuilder().setName(holdfast.accountName(id));
+    return holdfast
+        .start(LifecycleServiceGrpc.getSecureAccountMethod(), request.build(), false)
+        .map(SecureAccountResponse::getAccount);
+  }
+
+  private Pending<Account> merging(String survivorId, String otherId, boolean keepSurvivorValues) {
+    var request =
+        MergeAccountsRequest.newBuilder()
+            .setName(holdfast.accountName(survivorId))
+            .setMergedAccount(holdfast.accountName(otherId))
+            .setKeepSurvivorValues(keepSurvivorValues);
+    return holdfast
+        .start(LifecycleServiceGrpc.getMergeAccountsMethod(), request.build(), false)
+        .map(MergeAccountsResponse::getAccount);
   }
 
   private Pending<Account> unrestricting(String id, String code) {

@@ -27,6 +27,7 @@ final class Call {
           "ACCOUNT_PURGED",
           "IDENTIFIER_NOT_FOUND",
           "ITEM_NOT_FOUND",
+          "PENDING_LOGIN_NOT_FOUND",
           "CREDENTIAL_NOT_FOUND");
 
   private static final Failure CANCELLED =

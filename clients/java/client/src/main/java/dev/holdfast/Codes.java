@@ -36,7 +36,10 @@ public final class Codes {
     return new Codes(holdfast, template.toBuilder().setMethod(method).build());
   }
 
-  /** Creates a code to send to this identifier. */
+  /**
+   * Creates a code to send to its {@link Code#recipient}. It fails with IDENTIFIER_SPELLING_DIFFERS
+   * if the account has the address in a spelling that may be another mailbox.
+   */
   public Code create(String accountId, CodePurpose purpose, String identifier) {
     return creating(accountId, identifier, template.toBuilder().setPurpose(purpose)).await();
   }
@@ -58,29 +61,64 @@ public final class Codes {
     return creating(accountId, newIdentifier, inPlaceOf(oldIdentifier)).handOver();
   }
 
-  /**
-   * Verifies the code's identifier, and carries out its purpose. Check the account's state before
-   * you admit the person.
-   */
+  /** Verifies the code's identifier, and carries out its purpose. */
   public Account redeem(String accountId, CodePurpose purpose, String code) {
-    return redeeming(accountId, purpose, code, null).await();
+    return redeeming(accountId, purpose, code, null).map(Codes::accountOf).await();
   }
 
   /** As {@link #redeem(String, CodePurpose, String)}, without blocking. */
   public CompletableFuture<Account> redeemAsync(
       String accountId, CodePurpose purpose, String code) {
-    return redeeming(accountId, purpose, code, null).handOver();
+    return redeeming(accountId, purpose, code, null).map(Codes::accountOf).handOver();
   }
 
   /** Redeems a code of the purpose SET_PASSWORD or RETURN, and sets the password with it. */
   public Account redeem(String accountId, CodePurpose purpose, String code, String passwordHash) {
-    return redeeming(accountId, purpose, code, passwordHash).await();
+    return redeeming(accountId, purpose, code, passwordHash).map(Codes::accountOf).await();
   }
 
   /** As {@link #redeem(String, CodePurpose, String, String)}, without blocking. */
   public CompletableFuture<Account> redeemAsync(
       String accountId, CodePurpose purpose, String code, String passwordHash) {
-    return redeeming(accountId, purpose, code, passwordHash).handOver();
+    return redeeming(accountId, purpose, code, passwordHash).map(Codes::accountOf).handOver();
+  }
+
+  /**
+   * Redeems a code as the first factor of a login, as for a magic link. Pass the record to {@link
+   * Sessions#begin}, or to {@link Logins#pend} if it needs a second factor. Both fail if the
+   * account's sessions have ended since the redemption.
+   */
+  public LoginRecord redeemForLogin(String accountId, CodePurpose purpose, String code) {
+    return redeemForLogin(accountId, purpose, code, null);
+  }
+
+  /** As {@link #redeemForLogin(String, CodePurpose, String)}, without blocking. */
+  public CompletableFuture<LoginRecord> redeemForLoginAsync(
+      String accountId, CodePurpose purpose, String code) {
+    return redeemForLoginAsync(accountId, purpose, code, null);
+  }
+
+  /** As {@link #redeemForLogin(String, CodePurpose, String)}, and sets the password. */
+  public LoginRecord redeemForLogin(
+      String accountId, CodePurpose purpose, String code, String passwordHash) {
+    return loggingIn(accountId, purpose, code, passwordHash).await();
+  }
+
+  /** As {@link #redeemForLogin(String, CodePurpose, String, String)}, without blocking. */
+  public CompletableFuture<LoginRecord> redeemForLoginAsync(
+      String accountId, CodePurpose purpose, String code, String passwordHash) {
+    return loggingIn(accountId, purpose, code, passwordHash).handOver();
+  }
+
+  private static Account accountOf(RedeemVerificationCodeResponse redeemed) {
+    return redeemed.getAccount();
+  }
+
+  private Pending<LoginRecord> loggingIn(
+      String accountId, CodePurpose purpose, String code, String passwordHash) {
+    Logins logins = holdfast.inThisTrace().logins();
+    return redeeming(accountId, purpose, code, passwordHash)
+        .then(redeemed -> logins.since(accountId, redeemed.getSessionStamp()).result());
   }
 
   private CreateVerificationCodeRequest.Builder inPlaceOf(String identifier) {
@@ -104,10 +142,13 @@ public final class Codes {
         .start(IdentifierServiceGrpc.getCreateVerificationCodeMethod(), request.build(), false)
         .map(
             made ->
-                new Code(Secret.of(made.getCode()), Values.instantOrNull(made.getExpireTime())));
+                new Code(
+                    Secret.of(made.getCode()),
+                    Values.instantOrNull(made.getExpireTime()),
+                    made.getRecipient()));
   }
 
-  private Pending<Account> redeeming(
+  private Pending<RedeemVerificationCodeResponse> redeeming(
       String accountId, CodePurpose purpose, String code, String passwordHash) {
     var request =
         RedeemVerificationCodeRequest.newBuilder()
@@ -117,8 +158,7 @@ public final class Codes {
     if (passwordHash != null) {
       request.getPasswordHashBuilder().setHash(passwordHash);
     }
-    return holdfast
-        .start(IdentifierServiceGrpc.getRedeemVerificationCodeMethod(), request.build(), false)
-        .map(RedeemVerificationCodeResponse::getAccount);
+    var method = IdentifierServiceGrpc.getRedeemVerificationCodeMethod();
+    return holdfast.start(method, request.build(), false);
   }
 }

@@ -23,14 +23,19 @@ public final class Credentials {
   /** The check before each change. Null: the session is not required. */
   private final Supplier<Pending<Void>> check;
 
+  /** Whether a new credential ends the account's sessions. */
+  private final boolean endsSessions;
+
   Credentials(Holdfast holdfast) {
-    this(holdfast, null, null);
+    this(holdfast, null, null, false);
   }
 
-  private Credentials(Holdfast holdfast, KeptSession kept, Supplier<Pending<Void>> check) {
+  private Credentials(
+      Holdfast holdfast, KeptSession kept, Supplier<Pending<Void>> check, boolean endsSessions) {
     this.holdfast = holdfast;
     this.kept = kept;
     this.check = check;
+    this.endsSessions = endsSessions;
   }
 
   /**
@@ -39,8 +44,8 @@ public final class Credentials {
    * session outlives the change.
    */
   public Credentials requiring(Sessions sessions, String token) {
-    KeptSession required = named(sessions, token).toBuilder().setRequired(true).build();
-    return new Credentials(holdfast, required, () -> sessions.requiring(token));
+    KeptSession required = sessions.kept(holdfast, token).toBuilder().setRequired(true).build();
+    return new Credentials(holdfast, required, () -> sessions.requiring(token), endsSessions);
   }
 
   /**
@@ -48,7 +53,15 @@ public final class Credentials {
    * prefer {@link #requiring}.
    */
   public Credentials keeping(Sessions sessions, String token) {
-    return new Credentials(holdfast, named(sessions, token), null);
+    return new Credentials(holdfast, sessions.kept(holdfast, token), null, endsSessions);
+  }
+
+  /**
+   * The same, whose {@code add} ends the account's sessions, apart from a required or kept one. Use
+   * it for a new second factor, because the other sessions have not proved that factor.
+   */
+  public Credentials endingSessions() {
+    return new Credentials(holdfast, kept, check, true);
   }
 
   /** Adds a credential, and returns its ID. That is empty if a late retry finds it revoked. */
@@ -136,13 +149,6 @@ public final class Credentials {
     return listing(accountId).handOver();
   }
 
-  private KeptSession named(Sessions sessions, String token) {
-    if (!sessions.holdfast.realmName().equals(holdfast.realmName())) {
-      throw new IllegalArgumentException("the sessions must belong to " + holdfast.realmName());
-    }
-    return sessions.kept(token);
-  }
-
   /**
    * A server that is too old ignores that the session is required, and its answer does not show
    * that. The check fails on such a server, before anything has changed.
@@ -156,11 +162,6 @@ public final class Credentials {
   }
 
   private Pending<String> adding(String accountId, String displayName, Factor factor) {
-    return adding(accountId, displayName, factor, false);
-  }
-
-  private Pending<String> adding(
-      String accountId, String displayName, Factor factor, boolean endsSessions) {
     var request =
         AddCredentialRequest.newBuilder()
             .setName(holdfast.accountName(accountId))
@@ -181,13 +182,13 @@ public final class Credentials {
         Set.of("ETAG_MISMATCH", "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND"),
         client -> client.credentials().listing(accountId),
         (client, all) -> {
-          Credentials credentials = new Credentials(client.get(), kept, check);
+          Credentials credentials = new Credentials(client.get(), kept, check, true);
           for (StoredCredential<?> old : all) {
             if (old.factor() instanceof Factor.Password) {
               return credentials.replacing(accountId, old, password);
             }
           }
-          return credentials.adding(accountId, "", password, true).done();
+          return credentials.adding(accountId, "", password).done();
         });
   }
 

@@ -5,11 +5,14 @@ import dev.holdfast.v1.Attribute;
 import dev.holdfast.v1.Identifier;
 import dev.holdfast.v1.IdentifierKind;
 import dev.holdfast.v1.TransactRequest;
+import java.util.Set;
+import java.util.TreeSet;
 
 /** An account while it is being created or changed. Only the differences are sent. */
 public final class Draft {
   private final Account before;
   private final Account.Builder after;
+  private final Set<String> lifted = new TreeSet<>();
 
   /** A draft that begins as this account. */
   public Draft(Account account) {
@@ -88,9 +91,21 @@ public final class Draft {
     return this;
   }
 
+  /**
+   * Lets this change remove or shorten the restriction with this code, through {@link #account}.
+   * Without it, such a change fails with RESTRICTION_WEAKENED.
+   */
+  public Draft lifting(String code) {
+    lifted.add(code);
+    return this;
+  }
+
   /** The differences as one change, or null if there are none. It needs the etag that was read. */
   TransactRequest differences() {
-    return Differences.between(before, after.build());
+    TransactRequest change = Differences.between(before, after.build());
+    return change == null || !change.getUpdateMask().getPathsList().contains("restrictions")
+        ? change
+        : change.toBuilder().addAllLiftRestrictions(lifted).build();
   }
 
   private Draft identifier(IdentifierKind kind, String value) {

@@ -41,7 +41,11 @@ public sealed interface Factor {
   /** A kind that only a later release knows. Do not admit a person who may need it. */
   record Unknown() implements Factor {}
 
-  /** A passkey (Web Authentication). An unknown flag is null, and other unknown parts are empty. */
+  /**
+   * A passkey (Web Authentication). An unknown flag is null, and other unknown parts are empty.
+   *
+   * @param secondFactor whether it makes its account require a second factor
+   */
   record Passkey(
       byte[] rawId,
       byte[] publicKey,
@@ -54,7 +58,8 @@ public sealed interface Factor {
       byte[] userHandle,
       String rpId,
       byte[] attestationObject,
-      byte[] attestationClientDataJson)
+      byte[] attestationClientDataJson,
+      boolean secondFactor)
       implements Factor {
 
     /** Begins a passkey with the authenticator's ID for it, and its COSE key. */
@@ -128,6 +133,12 @@ public sealed interface Factor {
         passkey
             .setAttestationObject(ByteString.copyFrom(object))
             .setAttestationClientDataJson(ByteString.copyFrom(clientDataJson));
+        return this;
+      }
+
+      /** Whether it is registered as a second factor, so that its account requires one. */
+      public Builder secondFactor(boolean isOne) {
+        passkey.setSecondFactor(isOne);
         return this;
       }
 

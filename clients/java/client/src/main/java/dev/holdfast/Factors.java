@@ -41,7 +41,8 @@ final class Factors {
         key.getUserHandle().toByteArray(),
         key.getRpId(),
         key.getAttestationObject().toByteArray(),
-        key.getAttestationClientDataJson().toByteArray());
+        key.getAttestationClientDataJson().toByteArray(),
+        key.getSecondFactor());
   }
 
   private static Factor.Totp read(Totp totp) {
@@ -85,7 +86,8 @@ final class Factors {
             .setUserHandle(ByteString.copyFrom(key.userHandle()))
             .setRpId(key.rpId())
             .setAttestationObject(ByteString.copyFrom(key.attestationObject()))
-            .setAttestationClientDataJson(ByteString.copyFrom(key.attestationClientDataJson()));
+            .setAttestationClientDataJson(ByteString.copyFrom(key.attestationClientDataJson()))
+            .setSecondFactor(key.secondFactor());
     Optional.ofNullable(key.backupEligible()).ifPresent(passkey::setBackupEligible);
     Optional.ofNullable(key.backupState()).ifPresent(passkey::setBackupState);
     Optional.ofNullable(key.userVerified()).ifPresent(passkey::setUserVerified);

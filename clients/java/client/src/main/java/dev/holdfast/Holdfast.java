@@ -123,6 +123,11 @@ public final class Holdfast implements AutoCloseable {
     return new Accounts(this);
   }
 
+  /** The email addresses, user names, phone numbers and social logins of accounts. */
+  public Identifiers identifiers() {
+    return new Identifiers(this, null);
+  }
+
   /** Reads what a login needs, and records its result. */
   public Logins logins() {
     return new Logins(this);

@@ -57,7 +57,7 @@ public final class Items {
   /** Has only what is expected. Null without a condition. */
   private final ItemCondition condition;
 
-  /** Has only the session stamp, and whether it is for a login. */
+  /** Has only the session stamp, its waiver, and whether it is for a login. */
   private final ItemWrite stamp;
 
   Items(Holdfast holdfast, String collection) {
@@ -127,6 +127,15 @@ public final class Items {
     return new Items(holdfast, collection, expiry, condition, login);
   }
 
+  /**
+   * The same collection, whose puts with a stamp need no second factor, for a reason like {@code
+   * trusted_device}. Without one, they fail if the account requires a second factor.
+   */
+  public Items waivingSecondFactor(String why) {
+    var waived = stamp.toBuilder().setSecondFactorWaiver(why).build();
+    return new Items(holdfast, collection, expiry, condition, waived);
+  }
+
   /** The rules of the collection. */
   public dev.holdfast.v1.Collection rules() {
     var request =
@@ -144,14 +153,24 @@ public final class Items {
     return getting(accountId, key).handOver();
   }
 
-  /** Finds an item by its unique key alone, with the state of its account. */
+  /** Finds an item by its unique key alone. Empty if its account is banned or deleted. */
   public Optional<OwnedItem> lookup(String key) {
-    return lookingUp(key).await();
+    return lookingUp(key, false).await();
   }
 
   /** As {@link #lookup}, without blocking. */
   public CompletableFuture<Optional<OwnedItem>> lookupAsync(String key) {
-    return lookingUp(key).handOver();
+    return lookingUp(key, false).handOver();
+  }
+
+  /** As {@link #lookup}, but also finds the item of a banned or deleted account. */
+  public Optional<OwnedItem> lookupIncludingInactive(String key) {
+    return lookingUp(key, true).await();
+  }
+
+  /** As {@link #lookupIncludingInactive}, without blocking. */
+  public CompletableFuture<Optional<OwnedItem>> lookupIncludingInactiveAsync(String key) {
+    return lookingUp(key, true).handOver();
   }
 
   /** Stores a JSON text, and returns the item's etag. */
@@ -319,6 +338,11 @@ public final class Items {
     return value(key).mergeFrom(stamp);
   }
 
+  /** Empty if the second factor is not waived. */
+  String waiver() {
+    return stamp.getSecondFactorWaiver();
+  }
+
   /** A login's session with the expiry of this view. */
   LoginSession.Builder session(String key) {
     if (condition != null) {
@@ -363,12 +387,13 @@ public final class Items {
         .mapFound(found -> new Item(found.getItem()));
   }
 
-  private Pending<Optional<OwnedItem>> lookingUp(String key) {
+  private Pending<Optional<OwnedItem>> lookingUp(String key, boolean includeInactive) {
     var request =
         LookupItemRequest.newBuilder()
             .setParent(holdfast.realmName())
             .setCollection(collection)
-            .setKey(key);
+            .setKey(key)
+            .setIncludeInactive(includeInactive);
     return holdfast
         .start(ItemServiceGrpc.getLookupItemMethod(), request.build(), true)
         .absentIfInvalid("key")

@@ -14,8 +14,7 @@ import java.util.stream.Stream;
  * All that a login needs, as of one moment.
  *
  * @param restrictions the codes for which the account is suspended, such as {@code login_failures}
- * @param identifier the stored spelling of the identifier that was found, or null. Send codes
- *     there, because the typed spelling may be a stranger's mailbox
+ * @param identifier the stored spelling of the identifier that was found, or null
  * @param identifierVerified whether the account was found by an identifier that is verified
  * @param mergedInto the ID of the account that has taken over, or null
  * @param account null unless {@link Logins#withAccount} has asked for it
@@ -31,8 +30,8 @@ public record LoginRecord(
     LastLogins activity,
     Account account) {
 
-  static LoginRecord of(GetLoginRecordResponse found) {
-    if (found.getSessionStamp().isEmpty()) {
+  static LoginRecord of(GetLoginRecordResponse found, String pendingLogin) {
+    if (found.getSessionStamp().isEmpty() || !found.hasSecondFactorRequired()) {
       throw HoldfastException.of(Failure.OLDER_SERVER);
     }
     return new LoginRecord(
@@ -43,7 +42,7 @@ public record LoginRecord(
         found.getMatchedIdentifier().getVerification().getState()
             == VerificationState.VERIFICATION_STATE_VERIFIED,
         Accounts.idIn(found.getMergedInto()),
-        new Stamped(StoredCredential.allOf(found.getCredentialsList()), found.getSessionStamp()),
+        new Stamped(found, pendingLogin),
         LastLogins.of(found.getActivity()),
         found.hasAccount() ? found.getAccount() : null);
   }
@@ -54,6 +53,24 @@ public record LoginRecord(
    */
   public String sessionStamp() {
     return credentials instanceof Stamped stamped ? stamped.stamp : "";
+  }
+
+  /**
+   * Whether one factor is not enough, whichever credentials were read. Then call {@link
+   * Logins#pend}. It is true in a record with other credentials than the cluster has returned.
+   */
+  public boolean needsSecondFactor() {
+    return !(credentials instanceof Stamped stamped) || stamped.needsSecondFactor;
+  }
+
+  /** The token by which {@link Logins#pending} has found this record. */
+  public Optional<Secret> pendingLogin() {
+    return ofPendingLogin().map(stamped -> Secret.of(stamped.pendingLogin));
+  }
+
+  /** The first factor of that pending login, such as {@code password}. */
+  public Optional<String> firstMethod() {
+    return ofPendingLogin().map(stamped -> stamped.firstMethod);
   }
 
   /** Whether the account may be used. */
@@ -88,18 +105,38 @@ public record LoginRecord(
         .formatted(accountId, state, credentials);
   }
 
+  /** The stamp for a new session or a pending login. */
+  String requireStamp() {
+    if (sessionStamp().isEmpty()) {
+      throw new IllegalArgumentException("the login record must be as the cluster returned it");
+    }
+    return sessionStamp();
+  }
+
+  private Optional<Stamped> ofPendingLogin() {
+    return credentials instanceof Stamped stamped && !stamped.pendingLogin.isEmpty()
+        ? Optional.of(stamped)
+        : Optional.empty();
+  }
+
   private <F extends Factor> Stream<StoredCredential<F>> all(Class<F> kind) {
     return credentials.stream().flatMap(one -> one.as(kind).stream());
   }
 
-  /** Credentials with their stamp. One more component would break patterns on this record. */
+  /** Credentials with the facts that hold only for them. An edited record loses those facts. */
   private static final class Stamped extends AbstractList<StoredCredential<?>> {
     private final List<StoredCredential<?>> all;
     private final String stamp;
+    private final boolean needsSecondFactor;
+    private final String pendingLogin;
+    private final String firstMethod;
 
-    Stamped(List<StoredCredential<?>> all, String stamp) {
-      this.all = all;
-      this.stamp = stamp;
+    Stamped(GetLoginRecordResponse found, String pendingLogin) {
+      all = StoredCredential.allOf(found.getCredentialsList());
+      stamp = found.getSessionStamp();
+      needsSecondFactor = found.getSecondFactorRequired();
+      this.pendingLogin = pendingLogin;
+      firstMethod = found.getFirstMethod();
     }
 
     @Override

@@ -8,7 +8,7 @@ import dev.holdfast.v1.LoginSession;
 public final class NewSession {
   final String realmName;
 
-  /** Has only the session, and perhaps the password. */
+  /** Has only the session, and perhaps the password and a waiver. */
   final CompleteLoginRequest request;
 
   private NewSession(String realmName, CompleteLoginRequest.Builder request) {
@@ -27,8 +27,11 @@ public final class NewSession {
   }
 
   private static NewSession of(Items items, LoginSession.Builder session) {
-    return new NewSession(
-        items.holdfast.realmName(), CompleteLoginRequest.newBuilder().setSession(session));
+    var request = CompleteLoginRequest.newBuilder().setSession(session);
+    if (!items.waiver().isEmpty()) {
+      request.getOtherFactorsBuilder().setSecondFactorWaiver(items.waiver());
+    }
+    return new NewSession(items.holdfast.realmName(), request);
   }
 
   /** The same, whose login fails if the password that matched beside another factor has changed. */

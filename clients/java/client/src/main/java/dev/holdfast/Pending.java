@@ -6,6 +6,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
+import java.util.function.Predicate;
 
 /**
  * A result on its way to the application, which waits for it or gets a future.
@@ -39,11 +40,20 @@ record Pending<T>(CompletableFuture<T> result, Call read, Hooks hooks) {
 
   /** Treats a malformed value of this field as absent, because people type anything into forms. */
   Pending<T> absentIfInvalid(String field) {
+    return absentIf(
+        error ->
+            error instanceof HoldfastException.Invalid
+                && error.violations().keySet().equals(Set.of(field)));
+  }
+
+  /** Turns these refusals into null. An unknown outcome is no refusal. */
+  Pending<T> absentIf(Predicate<HoldfastException> isExpected) {
     return new Pending<>(
         result.exceptionallyCompose(
             error ->
-                unwrap(error) instanceof HoldfastException.Invalid invalid
-                        && invalid.violations().keySet().equals(Set.of(field))
+                unwrap(error) instanceof HoldfastException refused
+                        && !(refused instanceof HoldfastException.OutcomeUnknown)
+                        && isExpected.test(refused)
                     ? CompletableFuture.completedFuture(null)
                     : CompletableFuture.failedFuture(error)),
         read,

@@ -15,6 +15,19 @@ public final class Proof {
     this.use = use.setMethod(method).build();
   }
 
+  /** What the account's activity shows, such as {@code totp}. */
+  public String method() {
+    return use.getMethod();
+  }
+
+  /** Refuses a second factor, because it could otherwise serve as both. */
+  String firstMethod() {
+    if (!use.hasPassword() && !use.getPasskey().getUserVerified()) {
+      throw new IllegalArgumentException("this proof is no first factor: " + method());
+    }
+    return method();
+  }
+
   /** The password has matched. */
   public static Proof password(StoredCredential<Factor.Password> password) {
     var use = PasswordUse.newBuilder().setCredentialId(password.id()).setEtag(password.etag());

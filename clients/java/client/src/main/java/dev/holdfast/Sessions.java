@@ -1,7 +1,10 @@
 package dev.holdfast;
 
+import static dev.holdfast.SessionTokens.keyOf;
+
 import com.google.protobuf.ByteString;
 import com.google.protobuf.FieldMask;
+import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.EndSessionRequest;
 import dev.holdfast.v1.EndSessionResponse;
 import dev.holdfast.v1.EndSessionsRequest;
@@ -12,30 +15,26 @@ import dev.holdfast.v1.LookupItemRequest;
 import dev.holdfast.v1.LookupItemResponse;
 import dev.holdfast.v1.RecordLoginRequest;
 import dev.holdfast.v1.RotateSessionRequest;
+import dev.holdfast.v1.RotateSessionResponse;
 import dev.holdfast.v1.UpdateItemRequest;
 import io.grpc.Status.Code;
-import java.nio.charset.StandardCharsets;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
-import java.security.SecureRandom;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
-import java.util.Base64;
 import java.util.Comparator;
-import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BiFunction;
+import java.util.function.Function;
 
 /**
  * The sessions of one collection, which the store ends. The library makes each token, and sends
  * only its hash. A token that is passed in may be any text, or null for a missing cookie.
  */
 public final class Sessions {
-  private static final int TOKEN_BYTES = 32;
-  private static final SecureRandom RANDOM = new SecureRandom();
+  private static final System.Logger LOG = System.getLogger(Sessions.class.getName());
 
   private static final Failure ENDED =
       new Failure(
@@ -47,8 +46,11 @@ public final class Sessions {
           null,
           true);
 
-  final Holdfast holdfast;
+  private final Holdfast holdfast;
   private final Items items;
+
+  /** Has the other factors of a login. */
+  private final Logins logins;
 
   /** Null: a check reads no field of the account. */
   private final FieldMask mask;
@@ -59,13 +61,18 @@ public final class Sessions {
   private final boolean slides;
 
   Sessions(Items items) {
-    this(items, null, null, false);
+    this(items, items.holdfast.logins(), null, null, false);
   }
 
   private Sessions(
-      Items items, FieldMask mask, StoredCredential<Factor.Password> password, boolean slides) {
+      Items items,
+      Logins logins,
+      FieldMask mask,
+      StoredCredential<Factor.Password> password,
+      boolean slides) {
     holdfast = items.holdfast;
     this.items = items;
+    this.logins = logins;
     this.mask = mask;
     this.password = password;
     this.slides = slides;
@@ -76,22 +83,32 @@ public final class Sessions {
    * has passed. It waits at most a second for the write, and only logs its failure.
    */
   public Sessions sliding() {
-    return new Sessions(items, mask, password, true);
+    return new Sessions(items, logins, mask, password, true);
   }
 
   /** The same, whose new sessions expire after this time instead of the collection's default. */
   public Sessions expiringAfter(Duration ttl) {
-    return new Sessions(items.expiringAfter(ttl), mask, password, slides);
+    return new Sessions(items.expiringAfter(ttl), logins, mask, password, slides);
   }
 
   /** The same, whose checks also read these fields of the account, or all if none is named. */
   public Sessions withAccount(String... fields) {
-    return new Sessions(items, Logins.mask(fields), password, slides);
+    return new Sessions(items, logins, Logins.mask(fields), password, slides);
   }
 
   /** The same for one login, in which this password has matched beside another factor. */
   public Sessions withPassword(StoredCredential<Factor.Password> matched) {
-    return new Sessions(items, mask, Objects.requireNonNull(matched), slides);
+    return new Sessions(items, logins, mask, Objects.requireNonNull(matched), slides);
+  }
+
+  /** The same for one login, whose first factor the application has just verified. */
+  public Sessions firstFactorVerified() {
+    return new Sessions(items, logins.firstFactorVerified(), mask, password, slides);
+  }
+
+  /** The same for a login that needs no second factor, for a reason like {@code trusted_device}. */
+  public Sessions waivingSecondFactor(String why) {
+    return new Sessions(items, logins.waivingSecondFactor(why), mask, password, slides);
   }
 
   /**
@@ -99,7 +116,8 @@ public final class Sessions {
    * Logins#complete}. {@code login} is the record that the login was checked against.
    *
    * <p>It fails with SESSION_STAMP_OUTDATED if the account's sessions have ended since that was
-   * read. After an unknown outcome nobody has the token, so the person must log in again.
+   * read, and with SECOND_FACTOR_REQUIRED if a factor is missing. After an unknown outcome nobody
+   * has the token, so the person must log in again.
    */
   public BegunSession begin(LoginRecord login, Proof proof, String json) {
     return beginning(login, proof.use, (in, key) -> NewSession.of(in, key, json)).await();
@@ -138,6 +156,36 @@ public final class Sessions {
   /** As {@link #begin(LoginRecord, String, byte[])}, without blocking. */
   public CompletableFuture<BegunSession> beginAsync(LoginRecord login, String method, byte[] data) {
     return beginning(login, by(method), (in, key) -> NewSession.of(in, key, data)).handOver();
+  }
+
+  /**
+   * Ends a {@linkplain Logins#pend pending login} with its second factor, and stores a JSON text as
+   * its session. {@code check} returns the proof if the person's code is right. Otherwise, and
+   * if it throws, this method reports the failure, so that too many guesses lock the account.
+   *
+   * <p>Empty: the code is wrong or used, the pending login has ended, or the account is locked.
+   */
+  public Optional<BegunSession> finish(
+      String pendingLogin, Function<LoginRecord, Optional<Proof>> check, String json) {
+    return finishing(check, (in, key) -> NewSession.of(in, key, json)).await(pendingLogin);
+  }
+
+  /** As {@link #finish(String, Function, String)}, but {@code check} runs on another thread. */
+  public CompletableFuture<Optional<BegunSession>> finishAsync(
+      String pendingLogin, Function<LoginRecord, Optional<Proof>> check, String json) {
+    return finishing(check, (in, key) -> NewSession.of(in, key, json)).handOver(pendingLogin);
+  }
+
+  /** As {@link #finish(String, Function, String)}, with bytes. */
+  public Optional<BegunSession> finish(
+      String pendingLogin, Function<LoginRecord, Optional<Proof>> check, byte[] data) {
+    return finishing(check, (in, key) -> NewSession.of(in, key, data)).await(pendingLogin);
+  }
+
+  /** As {@link #finish(String, Function, byte[])}, but {@code check} runs on another thread. */
+  public CompletableFuture<Optional<BegunSession>> finishAsync(
+      String pendingLogin, Function<LoginRecord, Optional<Proof>> check, byte[] data) {
+    return finishing(check, (in, key) -> NewSession.of(in, key, data)).handOver(pendingLogin);
   }
 
   /**
@@ -183,10 +231,43 @@ public final class Sessions {
     return extending(change(token, ttl).setData(ByteString.copyFrom(data))).handOver();
   }
 
+  /** Stores a new JSON text, and keeps the expiry. Returns false if the session has ended. */
+  public boolean save(String token, String json) {
+    return extending(change(token).setJson(json)).await();
+  }
+
+  /** As {@link #save(String, String)}, without blocking. */
+  public CompletableFuture<Boolean> saveAsync(String token, String json) {
+    return extending(change(token).setJson(json)).handOver();
+  }
+
+  /** As {@link #save(String, String)}, with bytes. */
+  public boolean save(String token, byte[] data) {
+    return extending(change(token).setData(ByteString.copyFrom(data))).await();
+  }
+
+  /** As {@link #save(String, byte[])}, without blocking. */
+  public CompletableFuture<Boolean> saveAsync(String token, byte[] data) {
+    return extending(change(token).setData(ByteString.copyFrom(data))).handOver();
+  }
+
   /**
-   * Gives the session a new token. The old one is then invalid. Empty: the session has ended. After
-   * an unknown outcome, the person may have to log in again.
+   * Checks a refresh token and replaces it, in one call. Empty: the session has ended, or another
+   * request has replaced the token within the last ten seconds.
+   *
+   * <p>After that, an earlier token may be stolen. It ends the session, and the call fails with
+   * SESSION_TOKEN_REUSED. After an unknown outcome, the person may have to log in again.
    */
+  public Optional<RefreshedSession> refresh(String token) {
+    return refreshing(token).await();
+  }
+
+  /** As {@link #refresh}, without blocking. */
+  public CompletableFuture<Optional<RefreshedSession>> refreshAsync(String token) {
+    return refreshing(token).handOver();
+  }
+
+  /** As {@link #refresh}, but returns only the token. It logs a reuse, and is then empty. */
   public Optional<Secret> rotate(String token) {
     return rotating(token, RotateSessionRequest.newBuilder()).await();
   }
@@ -275,7 +356,11 @@ public final class Sessions {
     return endingEverywhere(accountId).handOver();
   }
 
-  KeptSession kept(String token) {
+  /** The session that a change by this client keeps. */
+  KeptSession kept(Holdfast client, String token) {
+    if (!holdfast.realmName().equals(client.realmName())) {
+      throw new IllegalArgumentException("the sessions must belong to " + client.realmName());
+    }
     return KeptSession.newBuilder().setCollection(items.collection).setKey(keyOf(token)).build();
   }
 
@@ -287,39 +372,29 @@ public final class Sessions {
         .done();
   }
 
-  private static String newToken() {
-    byte[] random = new byte[TOKEN_BYTES];
-    RANDOM.nextBytes(random);
-    return Base64.getUrlEncoder().withoutPadding().encodeToString(random);
-  }
-
   private static RecordLoginRequest by(String method) {
     return RecordLoginRequest.newBuilder().setMethod(method).build();
   }
 
-  /** All libraries derive the same key, so a token works in every language. */
-  private static String keyOf(String token) {
-    byte[] text = Objects.toString(token, "").getBytes(StandardCharsets.UTF_8);
-    try {
-      return HexFormat.of().formatHex(MessageDigest.getInstance("SHA-256").digest(text));
-    } catch (NoSuchAlgorithmException impossible) {
-      throw new AssertionError(impossible);
-    }
-  }
-
   private Pending<BegunSession> beginning(
       LoginRecord login, RecordLoginRequest use, BiFunction<Items, String, NewSession> withValue) {
-    if (login.sessionStamp().isEmpty()) {
-      throw new IllegalArgumentException("the login record must be as the cluster returned it");
-    }
-    String token = newToken();
+    String token = SessionTokens.draw();
     NewSession session =
-        withValue.apply(items.withSessionStamp(login.sessionStamp()), keyOf(token));
-    return holdfast
-        .logins()
+        withValue.apply(items.withSessionStamp(login.requireStamp()), keyOf(token));
+    return logins
+        .continuing(login)
         .completing(
             login.accountId(), use, password == null ? session : session.ifUnchanged(password))
         .map(done -> new BegunSession(Secret.of(token), done));
+  }
+
+  private SecondStep finishing(
+      Function<LoginRecord, Optional<Proof>> check,
+      BiFunction<Items, String, NewSession> withValue) {
+    Holdfast client = holdfast.forRounds();
+    var traced = new Sessions(items, logins.through(client), mask, password, slides);
+    return new SecondStep(
+        client, check, (login, proof) -> traced.beginning(login, proof.use, withValue));
   }
 
   private Pending<Optional<CheckedSession>> checking(String token) {
@@ -348,12 +423,53 @@ public final class Sessions {
     return found.mapFound(Sessions::checked);
   }
 
-  private Pending<Optional<Secret>> rotating(String token, RotateSessionRequest.Builder request) {
-    String next = newToken();
+  private Pending<RotateSessionResponse> moving(
+      String token, String next, RotateSessionRequest.Builder request) {
     request.setName(items.name(Items.ANY_ACCOUNT, keyOf(token))).setNewKey(keyOf(next));
-    return holdfast
-        .start(ItemServiceGrpc.getRotateSessionMethod(), request.build(), true)
+    request.setFirstKey(SessionTokens.firstKeyOf(token));
+    return holdfast.start(ItemServiceGrpc.getRotateSessionMethod(), request.build(), true);
+  }
+
+  private Pending<Optional<Secret>> rotating(String token, RotateSessionRequest.Builder request) {
+    String next = SessionTokens.after(token);
+    return moving(token, next, request)
+        .absentIf(this::reportsReuse)
         .mapFound(rotated -> Secret.of(next));
+  }
+
+  private boolean reportsReuse(HoldfastException refused) {
+    boolean isReuse = refused.reason().equals("SESSION_TOKEN_REUSED");
+    if (isReuse) {
+      LOG.log(Level.WARNING, "a session in " + items.collection + ": " + refused.getMessage());
+    }
+    return isReuse;
+  }
+
+  private Pending<Optional<RefreshedSession>> refreshing(String token) {
+    String next = SessionTokens.after(token);
+    var request = RotateSessionRequest.newBuilder();
+    if (mask != null) {
+      request.setReadMask(mask);
+    }
+    return moving(token, next, request)
+        .mapFound(Sessions::rotated)
+        .map(found -> found.map(session -> new RefreshedSession(Secret.of(next), session)));
+  }
+
+  /** Null if a late retry finds the session gone. */
+  private static CheckedSession rotated(RotateSessionResponse done) {
+    if (!done.hasItem()) {
+      if (done.getAccountState() == AccountState.ACCOUNT_STATE_UNSPECIFIED) {
+        throw HoldfastException.of(Failure.OLDER_SERVER);
+      }
+      return null;
+    }
+    Item item = new Item(done.getItem());
+    return new CheckedSession(
+        item.accountId(),
+        done.getAccountState(),
+        item,
+        done.hasAccount() ? done.getAccount() : null);
   }
 
   private ListedSession listed(Item item) {
@@ -387,7 +503,7 @@ public final class Sessions {
               if (session.isEmpty()) {
                 return CompletableFuture.completedFuture(false);
               }
-              var request = EndSessionsRequest.newBuilder().setKeptSession(kept(token));
+              var request = EndSessionsRequest.newBuilder().setKeptSession(kept(client, token));
               request.setName(client.accountName(session.get().accountId()));
               var method = LifecycleServiceGrpc.getEndSessionsMethod();
               return client.start(method, request.build(), true).map(Objects::nonNull).result();
@@ -416,6 +532,10 @@ public final class Sessions {
         found.getAccountState(),
         new Item(found.getItem()),
         found.hasAccount() ? found.getAccount() : null);
+  }
+
+  private UpdateItemRequest.Builder change(String token) {
+    return items.expiringAfter(null).change(Items.ANY_ACCOUNT, keyOf(token));
   }
 
   private UpdateItemRequest.Builder change(String token, Duration ttl) {

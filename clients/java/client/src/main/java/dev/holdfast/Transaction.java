@@ -307,7 +307,8 @@ public final class Transaction {
             .addAllWrites(alone.getWritesList())
             .setAccountEtag(alone.getAccountEtag())
             .putAllSetAttributes(alone.getSetAttributesMap())
-            .addAllRemoveAttributes(alone.getRemoveAttributesList());
+            .addAllRemoveAttributes(alone.getRemoveAttributesList())
+            .addAllLiftRestrictions(alone.getLiftRestrictionsList());
     if (alone.hasUpdateMask()) {
       part.setAccount(alone.getAccount()).setUpdateMask(alone.getUpdateMask());
     }

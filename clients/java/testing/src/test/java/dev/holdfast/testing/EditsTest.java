@@ -1,5 +1,6 @@
 package dev.holdfast.testing;
 
+import static dev.holdfast.testing.OneNodeTest.assertReason;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -10,6 +11,7 @@ import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.Item;
 import dev.holdfast.Items;
+import dev.holdfast.Values;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountState;
@@ -17,6 +19,7 @@ import dev.holdfast.v1.Identifier;
 import dev.holdfast.v1.IdentifierKind;
 import dev.holdfast.v1.Verification;
 import dev.holdfast.v1.VerificationState;
+import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
@@ -132,6 +135,32 @@ class EditsTest {
     assertEquals(
         AccountState.ACCOUNT_STATE_SUSPENDED,
         accounts.create(copy -> copy.account().mergeFrom(barred).clearIdentifiers()).getState());
+  }
+
+  @Test
+  void onlyAChangeThatSaysSoWeakensABan(Holdfast holdfast) {
+    Duration day = Duration.ofDays(1);
+    accounts.restrict("ada", "fraud");
+    assertTrue(accounts.shorten("ada", "fraud", day).getRestrictions(0).hasExpireTime());
+    Consumer<Draft> clear = draft -> draft.account().clearRestrictions();
+    Consumer<Draft> lift = clear.andThen(draft -> draft.lifting("fraud"));
+    assertReason("RESTRICTION_WEAKENED", () -> accounts.update("ada", clear));
+    assertEquals(0, accounts.update("ada", lift).getRestrictionsCount());
+
+    Account barred = accounts.restrict("ada", "fraud");
+    Account bob = accounts.create("bob", draft -> {});
+    assertReason(
+        "RESTRICTION_WEAKENED", () -> holdfast.transaction().update(barred, clear).commit());
+    holdfast.transaction().update(barred, lift).requireUnchanged(bob).commit();
+    assertEquals(0, accounts.get("ada").orElseThrow().getRestrictionsCount());
+  }
+
+  @Test
+  void onlyAMergeThatSaysSoDropsAValue() {
+    accounts.update("ada", draft -> draft.set("credit", 5));
+    accounts.create("bob", draft -> draft.set("credit", 100));
+    assertReason("MERGE_CONFLICT", () -> accounts.merge("ada", "bob"));
+    assertEquals(5L, Values.of(accounts.mergeKeepingSurvivorValues("ada", "bob")).get("credit"));
   }
 
   @Test

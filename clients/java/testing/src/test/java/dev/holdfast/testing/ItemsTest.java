@@ -123,8 +123,12 @@ class ItemsTest {
     assertReason("ITEM_KEY_UNAVAILABLE", () -> sessions.put("bob", "s", "1"));
     assertTrue(sessions.lookup("s").orElseThrow().isActive());
     holdfast.accounts().restrict("ada", "fraud");
+    assertEquals(Optional.empty(), sessions.lookup("s"));
+    OwnedItem barred = sessions.lookupIncludingInactive("s").orElseThrow();
+    assertEquals(AccountState.ACCOUNT_STATE_SUSPENDED, barred.accountState());
+    holdfast.accounts().unrestrict("ada", "fraud");
     assertEquals(
-        new OwnedItem("ada", AccountState.ACCOUNT_STATE_SUSPENDED, session()),
+        new OwnedItem("ada", AccountState.ACCOUNT_STATE_ACTIVE, session()),
         sessions.take("s").orElseThrow());
     assertEquals(Optional.empty(), sessions.take("s"));
     sessions.delete(Items.ANY_ACCOUNT, "s");

@@ -21,6 +21,7 @@ import dev.holdfast.Credentials;
 import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.Identifiers;
 import dev.holdfast.Item;
 import dev.holdfast.Items;
 import dev.holdfast.LastLogins;
@@ -29,6 +30,7 @@ import dev.holdfast.Logins;
 import dev.holdfast.NewSession;
 import dev.holdfast.Proof;
 import dev.holdfast.StoredCredential;
+import dev.holdfast.Takeover;
 import dev.holdfast.Values;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.v1.Account;
@@ -114,7 +116,8 @@ class LoginServiceTest {
     assertTrue(logins.failed("ada", "password").isActive());
     assertFalse(logins.failed("ada", "password").isActive());
     assertEquals(List.of("login_failures"), ada().restrictions());
-    assertFalse(logins.succeeded("ada", "google").isActive());
+    assertReason("STATE_FORBIDS", () -> logins.succeeded("ada", "google"));
+    assertFalse(logins.past(Instant.now().minusSeconds(60)).succeeded("ada", "google").isActive());
     Accounts accounts = holdfast.accounts();
     accounts.unrestrict("ada", "login_failures");
     accounts.delete("ada");
@@ -139,6 +142,7 @@ class LoginServiceTest {
             .userHandle(new byte[] {3})
             .rpId("example.com")
             .attestation(new byte[] {4}, new byte[] {5})
+            .secondFactor(true)
             .build();
     credentials.add("ada", app);
     credentials.add("ada", codes);
@@ -152,6 +156,7 @@ class LoginServiceTest {
     assertEquals("blue stick", stick.displayName());
     assertEquals("example.com", stick.factor().rpId());
     assertNull(stick.factor().userVerified());
+    assertTrue(stick.factor().secondFactor());
     for (Proof proof :
         List.of(
             Proof.totp(found.totps().get(0), Instant.now().getEpochSecond() / 30),
@@ -170,7 +175,6 @@ class LoginServiceTest {
     Realms.configure(
         holdfast, realm -> realm.putCollections("sessions", Collection.getDefaultInstance()));
     Items sessions = holdfast.items("sessions");
-    credentials.add("ada", new Factor.Totp(new byte[20]));
     var old = ada().password().orElseThrow();
     var first = NewSession.of(sessions.expiringAfter(Duration.ofHours(1)), "a", "[1]");
     Instant then = Instant.parse("2020-01-01T00:00:00Z");
@@ -181,15 +185,17 @@ class LoginServiceTest {
         List.of("[1]", done.sessionEtag(), done.sessionExpireTime()),
         List.of(item.json(), item.etag(), item.expireTime().orElseThrow()));
 
+    credentials.add("ada", new Factor.Totp(new byte[20]));
     credentials.setPassword("ada", NEW);
     Proof code = Proof.totp(ada().totps().get(0), Instant.now().getEpochSecond() / 30);
     var refused = NewSession.of(sessions, "hush", "{}");
-    assertReason("ETAG_MISMATCH", () -> logins.complete("ada", Proof.password(old), refused));
+    Logins trusting = logins.waivingSecondFactor("trusted_device");
+    assertReason("ETAG_MISMATCH", () -> trusting.complete("ada", Proof.password(old), refused));
     assertReason("ETAG_MISMATCH", () -> logins.complete("ada", code, refused.ifUnchanged(old)));
     var second =
         NewSession.of(sessions, "b", new byte[] {1}).ifUnchanged(ada().password().orElseThrow());
     assertNull(logins.completeAsync("ada", code, second).join().sessionExpireTime());
-    assertReason("CREDENTIAL_USED", () -> logins.complete("ada", code, refused));
+    assertReason("CREDENTIAL_USED", () -> trusting.complete("ada", code, refused));
     holdfast.accounts().restrict("ada", "fraud");
     assertReason("STATE_FORBIDS", () -> logins.complete("ada", "google", refused));
     assertEquals(List.of("a", "b"), sessions.list("ada", "").map(Item::key).toList());
@@ -228,6 +234,40 @@ class LoginServiceTest {
     Account changed = codes.redeem("ada", CODE_PURPOSE_NEW_IDENTIFIER, code);
     assertEquals("letter", changed.getIdentifiers(0).getVerification().getMethod());
     assertEquals(Optional.empty(), logins.find("ada@example.com"));
+  }
+
+  @Test
+  void aCodeGoesToTheStoredSpelling() {
+    Codes codes = holdfast.codes();
+    Code code = codes.create("ada", CODE_PURPOSE_SET_PASSWORD, "ADA@example.com");
+    assertEquals("ada@example.com", code.recipient());
+    assertReason(
+        "IDENTIFIER_SPELLING_DIFFERS",
+        () -> codes.create("ada", CODE_PURPOSE_SET_PASSWORD, "ａda@example.com"));
+  }
+
+  @Test
+  void anIdentifierIsVerifiedReplacedAndRemoved() {
+    Identifiers identifiers = holdfast.identifiers();
+    identifiers.verify("ada", "ada@example.com", "email_code");
+    assertTrue(ada().identifierVerified());
+    identifiers.replaceAsync("ada", "ada@example.com", "ada@example.org").join();
+    assertEquals(Optional.empty(), logins.find("ada@example.com"));
+    assertFalse(logins.find("ada@example.org").orElseThrow().identifierVerified());
+    assertEquals(0, identifiers.remove("ada", "ada@example.org").getIdentifiersCount());
+  }
+
+  @Test
+  void oneCallHandlesATakeover() {
+    Accounts accounts = holdfast.accounts();
+    var takeover = Takeover.since(Instant.now().minusSeconds(60)).caseReference("case-1");
+    holdfast.identifiers().replace("ada", "ada@example.com", "eve@example.com");
+    accounts.delete("ada");
+    Account secured = accounts.secure("ada", takeover.owner("ada@example.com"));
+    assertEquals("case-1", secured.getRestrictions(0).getCaseReference());
+    assertEquals(Optional.empty(), logins.find("eve@example.com"));
+    assertEquals(List.of("takeover"), ada().restrictions());
+    assertEquals(List.of(), ada().credentials());
   }
 
   @Test

@@ -18,6 +18,7 @@ import dev.holdfast.v1.LifecycleServiceGrpc;
 import dev.holdfast.v1.ListItemsResponse;
 import dev.holdfast.v1.LookupItemRequest;
 import dev.holdfast.v1.LookupItemResponse;
+import dev.holdfast.v1.RotateSessionResponse;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
 import org.junit.jupiter.api.Test;
@@ -47,6 +48,20 @@ class OlderServerTest extends Scripted {
     var record = GetLoginRecordResponse.newBuilder().setName("realms/default/accounts/ada").build();
     on(CredentialServiceGrpc.getGetLoginRecordMethod(), (request, out) -> answer(out, record));
     assertRefused(() -> holdfast.logins().find("ada@example.com"));
+  }
+
+  @Test
+  void aLoginRecordMustSayWhetherItNeedsASecondFactor() {
+    var record = GetLoginRecordResponse.newBuilder().setSessionStamp("0".repeat(32)).build();
+    on(CredentialServiceGrpc.getGetLoginRecordMethod(), (request, out) -> answer(out, record));
+    assertRefused(() -> holdfast.logins().find("ada@example.com"));
+  }
+
+  @Test
+  void aRefreshNeedsItsSession() {
+    var bare = RotateSessionResponse.getDefaultInstance();
+    on(ItemServiceGrpc.getRotateSessionMethod(), (request, out) -> answer(out, bare));
+    assertRefused(() -> holdfast.sessions("web").refresh("token"));
   }
 
   @Test

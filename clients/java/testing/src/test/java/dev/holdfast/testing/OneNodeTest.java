@@ -83,7 +83,8 @@ class OneNodeTest {
             directory.resolve("Service.java"),
             "import dev.holdfast.*; import dev.holdfast.v1.*; import java.time.*; import"
                 + " java.util.*; abstract class Service { Holdfast holdfast; abstract boolean"
-                + " matches(String a, String b);"
+                + " matches(String a, String b); abstract void askForCode(String token); abstract"
+                + " Optional<Proof> proofOf(List<StoredCredential<Factor.Totp>> apps, String code);"
                 + Processes.block(Path.of("../README.md"), "java", "logIn")
                 + "}");
     assertEquals(

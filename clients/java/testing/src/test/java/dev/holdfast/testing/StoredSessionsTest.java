@@ -24,6 +24,7 @@ import dev.holdfast.ListedSession;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.NewSession;
 import dev.holdfast.Proof;
+import dev.holdfast.RefreshedSession;
 import dev.holdfast.Sessions;
 import dev.holdfast.junit.HoldfastExtension;
 import dev.holdfast.junit.TestNode;
@@ -168,6 +169,57 @@ class StoredSessionsTest {
   }
 
   @Test
+  void aSaveKeepsTheExpiry() {
+    String token = logIn(web);
+    var end = web.check(token).orElseThrow().item().expireTime();
+    assertTrue(web.expiringAfter(DAY).save(token, "[2]"));
+    var saved = web.check(token).orElseThrow().item();
+    assertEquals(List.of("[2]", end), List.of(saved.json(), saved.expireTime()));
+    web.end(token);
+    assertFalse(web.saveAsync(token, new byte[] {3}).join());
+  }
+
+  @Test
+  void theReuseOfAnEarlierTokenEndsItsSession() throws InterruptedException {
+    holdfast.items("web").withSessionStamp(ada().sessionStamp()).put("ada", KEY, "1");
+    RefreshedSession second = web.withAccount("display_name").refresh(TOKEN).orElseThrow();
+    assertEquals("ada", second.session().accountId());
+    assertEquals("Ada", second.session().account().getDisplayName());
+    String stolen = second.token().text();
+    String third = web.refreshAsync(stolen).join().orElseThrow().token().text();
+    assertTrue(stolen.startsWith(KEY + ".") && third.matches(KEY + "\\.[\\w-]{43}"));
+    String first = logIn(web);
+    String rotated = web.rotate(first).orElseThrow().text();
+    // Two tabs may race.
+    assertEquals(Optional.empty(), web.refresh(stolen));
+    assertTrue(web.check(third).isPresent());
+
+    Thread.sleep(10_500);
+    assertReason("SESSION_TOKEN_REUSED", () -> web.refresh(stolen));
+    assertEquals(Optional.empty(), web.refresh(third));
+    try (var warnings = new Warnings()) {
+      assertEquals(Optional.empty(), web.rotate(first));
+      assertTrue(warnings.contain("SESSION_TOKEN_REUSED"));
+    }
+    assertEquals(Optional.empty(), web.check(rotated));
+  }
+
+  @Test
+  void unlinkingAndEnrollingKeepOnlyTheOwnSession() {
+    holdfast.accounts().update("ada", draft -> draft.external("town", "7"));
+    String own = logIn(web);
+    String ended = logIn(app);
+    holdfast.identifiers().requiring(web, own).unlink("ada", "town", "7");
+    assertTrue(web.check(own).isPresent() && app.check(ended).isEmpty());
+    assertReason(
+        "ITEM_NOT_FOUND",
+        () -> holdfast.identifiers().requiring(app, ended).remove("ada", "ada@example.com"));
+    String other = logIn(app);
+    credentials.endingSessions().requiring(web, own).add("ada", new Factor.Totp(new byte[20]));
+    assertTrue(web.check(own).isPresent() && app.check(other).isEmpty());
+  }
+
+  @Test
   void aSlidingCheckSeldomWrites(TestNode node) throws InterruptedException {
     List<String> methods = new CopyOnWriteArrayList<>();
     var settings = node.settings().realm(holdfast.realmName().substring("realms/".length()));
@@ -198,7 +250,8 @@ class StoredSessionsTest {
     for (String cookie :
         Arrays.asList(null, "", "a/b", "\0", "\ud800", "x".repeat(5_000_000), stolenKey)) {
       assertEquals(Optional.empty(), web.check(cookie));
-      assertFalse(web.extend(cookie, DAY));
+      assertFalse(web.extend(cookie, DAY) || web.save(cookie, "2"));
+      assertEquals(Optional.empty(), web.refresh(cookie));
       web.end(cookie);
     }
   }
