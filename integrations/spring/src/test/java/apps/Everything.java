@@ -246,7 +246,15 @@ public class Everything {
       return login.isPresent() ? "wrong" : "over";
     }
 
-    /** Stands for a login by passkey, which needs no first factor. */
+    /** A login by passkey, whose signature counts as right. */
+    @PostMapping("/open/passkey")
+    void passkey(HttpServletRequest in, HttpServletResponse out) {
+      LoginRecord login = client.logins().findById(in.getParameter("id")).orElseThrow();
+      boolean isVerified = in.getParameter("verified") != null;
+      logins.admit(login, Proof.passkey(login.passkeys().get(0), 0, isVerified, null), in, out);
+    }
+
+    /** Takes a code without asking for the pending login. */
     @PostMapping("/open/alone")
     void alone(HttpServletRequest in, HttpServletResponse out) {
       LoginRecord login = client.logins().findById(in.getParameter("id")).orElseThrow();

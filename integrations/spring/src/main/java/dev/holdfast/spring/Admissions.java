@@ -7,6 +7,7 @@ import dev.holdfast.Logins;
 import dev.holdfast.Proof;
 import dev.holdfast.v1.Account;
 import java.util.List;
+import java.util.Objects;
 import java.util.Optional;
 import org.springframework.security.core.userdetails.UserDetailsChecker;
 
@@ -42,9 +43,19 @@ record Admissions(
         .filter(now -> now.isActive() && now.sessionStamp().equals(stamp));
   }
 
+  /** The record of a pending login. Empty if that has ended, or the account is locked. */
+  Optional<LoginRecord> resumed(PendingLogin first) {
+    if (first.token() != null) {
+      return logins().pending(first.token());
+    }
+    // The first factor was checked before the application's upgrade.
+    String method = Objects.requireNonNullElse(first.method(), "password");
+    return unchanged(first.accountId(), first.stamp())
+        .flatMap(login -> logins().pending(logins().pend(login, method).text()));
+  }
+
   /**
-   * Ends a login whose first factor is right. If the account has a second one, this records no
-   * success, because that would reset the count of wrong codes.
+   * Ends a login whose first factor is right, unless the account has a second one.
    *
    * @throws PendingLogin.Needed if the account has a second factor, and the chain a page for it
    */
@@ -58,7 +69,7 @@ record Admissions(
       return recorded(user, success).map(Admitted::user);
     }
     if (hasPage) {
-      throw new PendingLogin.Needed(login, method);
+      throw new PendingLogin.Needed(login, method, logins().pend(login, method));
     }
     LoginChecks.refuse(login, "it has a second factor, and the chain lacks secondFactor(path)");
     return Optional.empty();
@@ -72,12 +83,37 @@ record Admissions(
                 .flatMap(now -> afterFirstFactor(now, method, success, hasPage)));
   }
 
-  Admitted afterAllFactors(LoginRecord checked, Proof proof) {
-    Success success = id -> holdfast.logins().succeeded(id, proof);
-    return checks.decide(
-        () ->
-            unchanged(checked.accountId(), checked.sessionStamp())
-                .flatMap(now -> recorded(principalOf(now), success)));
+  /**
+   * Ends a login with its last factor.
+   *
+   * @param first this account's pending login in the session
+   * @param isLoggedIn whether the person is logged in to this account, and only proves a factor
+   */
+  Admitted afterAllFactors(
+      LoginRecord checked, Proof proof, Optional<PendingLogin> first, boolean isLoggedIn) {
+    Logins logins = isLoggedIn ? logins().firstFactorVerified() : logins();
+    Admitted admitted =
+        checks.decide(
+            () ->
+                first
+                    .flatMap(this::resumed)
+                    .or(() -> unchanged(checked.accountId(), checked.sessionStamp()))
+                    .filter(now -> isEnough(now, proof, isLoggedIn))
+                    .flatMap(
+                        now -> recorded(principalOf(now), id -> logins.succeeded(now, proof))));
+    admitted.user().waiver = "login_recorded";
+    return admitted;
+  }
+
+  /** RecordLogin takes a code alone, because it stores no session. But here a session follows. */
+  private static boolean isEnough(LoginRecord now, Proof proof, boolean isLoggedIn) {
+    boolean isEnough =
+        switch (proof.method()) {
+          case "passkey" -> true;
+          case "password" -> !LoginChecks.hasSecondFactor(now);
+          default -> isLoggedIn || now.pendingLogin().isPresent();
+        };
+    return isEnough || LoginChecks.refuse(now, "admit has no other factor than " + proof.method());
   }
 
   /** A switch is no login of the person, so nothing is recorded. */

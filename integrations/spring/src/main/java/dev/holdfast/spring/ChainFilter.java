@@ -34,7 +34,7 @@ import org.springframework.security.web.context.SecurityContextRepository;
 
 /**
  * Lets a controller end a login as the chain's own filters do, and leads a login that lacks its
- * second factor to the page for that.
+ * second factor to the page for that. It reports each wrong {@link Guess} of that page.
  */
 final class ChainFilter implements Filter {
   private static final String ATTRIBUTE = ChainFilter.class.getName();
@@ -96,8 +96,10 @@ final class ChainFilter implements Filter {
   public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
       throws IOException, ServletException {
     request.setAttribute(ATTRIBUTE, this);
+    var answer = (HttpServletResponse) response;
     try {
-      chain.doFilter(request, response);
+      chain.doFilter(
+          request, hasSecondFactorPage() ? Guess.reportedBefore(answer, request) : answer);
     } catch (ServletException | RuntimeException failure) {
       if (!(NestedExceptionUtils.getMostSpecificCause(failure)
           instanceof PendingLogin.Needed needed)) {
@@ -105,8 +107,12 @@ final class ChainFilter implements Filter {
       }
       var asked = (HttpServletRequest) request;
       needed.store(asked);
-      new DefaultRedirectStrategy()
-          .sendRedirect(asked, (HttpServletResponse) response, secondFactorPage);
+      new DefaultRedirectStrategy().sendRedirect(asked, answer, secondFactorPage);
+    } finally {
+      // An asynchronous request passes this filter again when its controller is done.
+      if (!request.isAsyncStarted()) {
+        Guess.report(request);
+      }
     }
   }
 

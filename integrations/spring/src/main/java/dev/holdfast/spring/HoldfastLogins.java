@@ -111,27 +111,41 @@ public final class HoldfastLogins implements ApplicationContextAware {
    * The account whose login in this session waits for its second factor. That lasts five minutes,
    * and ends with the account's sessions.
    *
-   * <p>It also ends after five tries. Each request that calls this method is one, unless it has a
-   * safe method such as GET. So call it before each check of a code.
+   * <p>A POST that calls this method and does not {@link #admit} the person has tried a wrong code.
+   * The starter reports that, and the store locks the account after too many. The result is empty
+   * while it is locked.
    */
   public Optional<LoginRecord> pending(HttpServletRequest request) {
-    return PendingLogin.of(request)
-        .flatMap(login -> CurrentRequest.get().call(() -> recordOf(login, request)));
+    // Outside a chain for accounts, nothing would report a wrong code.
+    ChainFilter.of(request);
+    Optional<LoginRecord> found =
+        PendingLogin.of(request)
+            .flatMap(first -> CurrentRequest.get().call(() -> admissions.get().resumed(first)));
+    found.ifPresent(login -> Guess.begin(request, holdfast, login));
+    return found;
   }
 
   /**
-   * Ends a login after its last factor, and uses up the proof. It asks for no further factor.
-   * The login keeps what the account's pending login has shown, such as its identity at an issuer.
+   * Ends a login after its last factor, and uses up the proof. A code needs the account's pending
+   * login, or its own login in this session. A passkey with user verification needs neither. The
+   * login keeps what the account's pending login has shown, such as its identity at an issuer.
    *
    * @param login the record of {@link #pending}, or the one against which a passkey was checked
-   * @throws AuthenticationException if the proof is used, the account's sessions have ended since
-   *     the record was read, or a checker refuses
+   * @throws AuthenticationException if a factor is missing, the proof is used, the account's
+   *     sessions have ended since the record was read, or a checker refuses
    */
   public void admit(
       LoginRecord login, Proof proof, HttpServletRequest request, HttpServletResponse response) {
     ChainFilter chain = ChainFilter.of(request);
+    var first = PendingLogin.of(request, login.accountId(), login.sessionStamp());
+    boolean isLoggedIn =
+        ownLogin(request).filter(user -> user.getUsername().equals(login.accountId())).isPresent();
     chain.logIn(
-        () -> chain.complete(admissions.get().afterAllFactors(login, proof), request, response),
+        () -> {
+          var admitted = admissions.get().afterAllFactors(login, proof, first, isLoggedIn);
+          Guess.wasRight(request, login.accountId());
+          return chain.complete(admitted, request, response);
+        },
         request,
         response);
   }
@@ -242,24 +256,16 @@ public final class HoldfastLogins implements ApplicationContextAware {
   }
 
   /** The person who is logged in. Someone who has switched to that person does not count. */
-  private static HoldfastUser ownLogin(HttpServletRequest request, String act) {
-    if (request.getUserPrincipal() instanceof Authentication login
-        && login.getPrincipal() instanceof HoldfastUser user
-        && SessionLogins.originOf(login) == login) {
-      return user;
-    }
-    throw new AccessDeniedException(act + " needs the person's own login");
+  private static Optional<HoldfastUser> ownLogin(HttpServletRequest request) {
+    return request.getUserPrincipal() instanceof Authentication login
+            && SessionLogins.originOf(login) == login
+        ? SessionLogins.userOf(login)
+        : Optional.empty();
   }
 
-  private Optional<LoginRecord> recordOf(PendingLogin login, HttpServletRequest request) {
-    Admissions all = admissions.get();
-    var tries = new CodeTries(new SessionCollections(holdfast, all.properties().session()));
-    Optional<LoginRecord> found = all.unchanged(login.accountId(), login.stamp());
-    if (found.isPresent() && !tries.allow(login, found.get(), request)) {
-      PendingLogin.remove(request);
-      return Optional.empty();
-    }
-    return found;
+  private static HoldfastUser ownLogin(HttpServletRequest request, String act) {
+    return ownLogin(request)
+        .orElseThrow(() -> new AccessDeniedException(act + " needs the person's own login"));
   }
 
   private Admissions findBeans() {

@@ -13,6 +13,7 @@ import java.util.HashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.function.Supplier;
@@ -27,9 +28,14 @@ import org.springframework.session.MapSession;
  * none brings back a session that has ended.
  */
 final class HoldfastSessions implements FindByIndexNameSessionRepository<HoldfastSession> {
-  /** The reasons that mean that the account's sessions have ended since the stamp was read. */
+  /** The reasons that mean that a login no longer holds when its session is stored. */
   static final Set<String> ENDED =
-      Set.of("SESSION_STAMP_OUTDATED", "STATE_FORBIDS", "ACCOUNT_PURGED", "ACCOUNT_NOT_FOUND");
+      Set.of(
+          "SESSION_STAMP_OUTDATED",
+          "SECOND_FACTOR_REQUIRED",
+          "STATE_FORBIDS",
+          "ACCOUNT_PURGED",
+          "ACCOUNT_NOT_FOUND");
 
   private static final System.Logger LOG = System.getLogger(HoldfastSessions.class.getName());
   private static final String REALM = SessionCollections.REALM;
@@ -195,6 +201,17 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
     }
   }
 
+  /** Only a login may evict another session. A principal from another store has no waiver. */
+  private static Items forLogin(Items items, HoldfastUser user) {
+    if (user.stamp() == null) {
+      return items;
+    }
+    return items
+        .withSessionStamp(user.stamp())
+        .waivingSecondFactor(Objects.toString(user.waiver, ""))
+        .asLogin();
+  }
+
   private void write(HoldfastSession session) {
     Stored old = session.stored();
     String key = SessionKeys.of(session.getId());
@@ -223,9 +240,7 @@ final class HoldfastSessions implements FindByIndexNameSessionRepository<Holdfas
         write.delete(collections.of(old.owner()).ifMatch(old.etag()), old.owner(), old.key());
       }
       // A new ID needs no stamp. That of the principal is outdated after a change of the password.
-      String stamp = keepsOwner ? "" : person.map(HoldfastUser::stamp).orElse("");
-      // Only a login may evict another session.
-      Items target = stamp.isEmpty() ? items : items.withSessionStamp(stamp).asLogin();
+      Items target = keepsOwner ? items : person.map(user -> forLogin(items, user)).orElse(items);
       write.put(target, owner, key, encode(session));
     } else if (session.isChanged()) {
       write.replace(items.ifMatch(old.etag()), owner, key, encode(session));

@@ -30,6 +30,12 @@ public class HoldfastUser extends User {
   transient volatile String sessionId;
 
   /**
+   * Why the store need not ask for a second factor when it gets this principal's session. Empty
+   * after a login with one factor, so the store refuses that if the account has come to need two.
+   */
+  transient volatile String waiver = "";
+
+  /**
    * Signs the {@link FreshCookie} of a remembered login. Empty for any other login, and null if
    * release 0.6.0 has stored this.
    */
@@ -49,6 +55,7 @@ public class HoldfastUser extends User {
     this(original.getUsername(), original.displayName, authorities, original.stamp);
     cookieKey = original.cookieKey;
     sessionId = original.sessionId;
+    waiver = original.waiver;
   }
 
   /** The account's display name at the time of the login. */

@@ -32,6 +32,9 @@ final class LoginChecks implements MessageSourceAware {
           "CREDENTIAL_NOT_FOUND",
           "CREDENTIAL_USED",
           "ITEM_NOT_FOUND",
+          "PENDING_LOGIN_NOT_FOUND",
+          "SECOND_FACTOR_REQUIRED",
+          "SESSION_STAMP_OUTDATED",
           "STATE_FORBIDS",
           "ACCOUNT_PURGED");
 
@@ -109,7 +112,10 @@ final class LoginChecks implements MessageSourceAware {
     }
   }
 
-  /** A passkey counts, because the person may rely on it in place of the password. */
+  /**
+   * Stricter than the store: recovery codes count, and so does every passkey, because the person
+   * may rely on it in place of the password.
+   */
   static boolean hasSecondFactor(LoginRecord login) {
     return login.credentials().size() > (login.password().isPresent() ? 1 : 0);
   }

@@ -93,7 +93,12 @@ record OneTimeTokens(
     String id = login.accountId();
     String token = SECRETS.generateKey() + "." + BASE64.encodeToString(id.getBytes(UTF_8));
     byte[] value = (SessionKeys.hashOf(token) + " " + login.identifier()).getBytes(UTF_8);
-    Items stamped = items().withSessionStamp(login.sessionStamp()).expiringAfter(lifetime);
+    // The item is no login: its token is only a first factor.
+    Items stamped =
+        items()
+            .withSessionStamp(login.sessionStamp())
+            .waivingSecondFactor(METHOD)
+            .expiringAfter(lifetime);
     try {
       CurrentRequest.get().run(() -> stamped.put(id, PREFIX + id, value));
     } catch (HoldfastException refused) {

@@ -1,6 +1,7 @@
 package dev.holdfast.spring;
 
 import dev.holdfast.LoginRecord;
+import dev.holdfast.Secret;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpSession;
 import java.io.Serializable;
@@ -11,11 +12,12 @@ import java.util.Optional;
 import org.springframework.security.core.Authentication;
 
 /**
- * A login that has passed its first factor. The session keeps it.
+ * A login that has passed its first factor. The store decides whether it goes on. The session
+ * keeps the store's token, and what Spring needs after the second factor.
  *
  * @param stamp the account's session stamp at that check
  * @param method the first factor. Null if release 0.6.0 has stored this, and so is all that follows
- * @param failuresBefore the account's count of failed logins at that check
+ * @param token the store's pending login. Null if release 0.7.0 has stored this
  * @param external what an issuer has said, if that was the first factor
  * @param tokens that issuer's access token, and its refresh token if there is one
  */
@@ -25,11 +27,12 @@ record PendingLogin(
     Instant end,
     boolean isRemembered,
     String method,
-    Long failuresBefore,
+    String token,
     Authentication external,
     List<Serializable> tokens)
     implements Serializable {
-  static final Duration LIFETIME = Duration.ofMinutes(5);
+  /** That of the store's token. */
+  private static final Duration LIFETIME = Duration.ofMinutes(5);
 
   private static final String ATTRIBUTE = PendingLogin.class.getName();
 
@@ -40,15 +43,15 @@ record PendingLogin(
     final String accountId;
     private final String stamp;
     private final String method;
-    private final long failures;
+    private final String token;
     private Authentication external;
     private transient List<Serializable> tokens;
 
-    Needed(LoginRecord login, String method) {
+    Needed(LoginRecord login, String method, Secret token) {
       super("the login needs a second factor; let this exception reach the filter chain");
       accountId = login.accountId();
       stamp = login.sessionStamp();
-      failures = login.activity().failuresSinceSuccess();
+      this.token = token.text();
       this.method = method;
     }
 
@@ -66,7 +69,7 @@ record PendingLogin(
       boolean asks = RememberMeParameter.isIn(request);
       session.setAttribute(
           ATTRIBUTE,
-          new PendingLogin(accountId, stamp, end, asks, method, failures, external, tokens));
+          new PendingLogin(accountId, stamp, end, asks, method, token, external, tokens));
     }
   }
 
@@ -76,11 +79,13 @@ record PendingLogin(
         .filter(login -> Instant.now().isBefore(login.end));
   }
 
-  /** The pending login, if it is this user's, and their sessions have not ended since. */
+  /** The pending login, if it is this account's, and has this session stamp. */
+  static Optional<PendingLogin> of(HttpServletRequest request, String accountId, String stamp) {
+    return of(request).filter(one -> one.accountId.equals(accountId) && one.stamp.equals(stamp));
+  }
+
   static Optional<PendingLogin> of(HttpServletRequest request, HoldfastUser user) {
-    return of(request)
-        .filter(login -> login.accountId.equals(user.getUsername()))
-        .filter(login -> login.stamp.equals(user.stamp()));
+    return of(request, user.getUsername(), user.stamp());
   }
 
   static void remove(HttpServletRequest request) {
@@ -90,5 +95,11 @@ record PendingLogin(
 
   Instant start() {
     return end.minus(LIFETIME);
+  }
+
+  /** Leaves out the tokens. */
+  @Override
+  public String toString() {
+    return "PendingLogin[accountId=%s, end=%s]".formatted(accountId, end);
   }
 }

@@ -91,6 +91,7 @@ record SessionReads(
       accounts.put(user.getUsername(), account.get());
       user.isConfirmed = true;
       user.sessionId = values.getId();
+      user.waiver = "continued_session";
     }
     for (SecurityContext context : SessionLogins.contextsOf(values).values()) {
       Optional<Authentication> login;

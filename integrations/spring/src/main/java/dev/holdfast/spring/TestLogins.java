@@ -26,6 +26,7 @@ final class TestLogins implements WithSecurityContextFactory<WithHoldfastUser>, 
     var authorities = AuthorityUtils.createAuthorityList(asked.authorities());
     String stamp = asked.createAccount() ? stampOfAccount(asked) : MADE_UP;
     var user = new HoldfastUser(asked.value(), asked.displayName(), authorities, stamp);
+    user.waiver = "test_login";
     return new SecurityContextImpl(
         UsernamePasswordAuthenticationToken.authenticated(user, null, authorities));
   }

@@ -144,6 +144,11 @@ class PageIT extends WithNode {
       assertEquals("status 403", ada.get("/admin/"));
       holdfast.accounts().update("ada", draft -> draft.set("admin", true));
       assertEquals("account ada", ada.get("/admin/"));
+      for (int guesses = 0; guesses < 10; guesses++) {
+        site.device().logIn("ada", "").post("/code", "code=wrong");
+      }
+      assertThat(holdfast.logins().findById("ada").orElseThrow().restrictions())
+          .containsExactly("login_failures");
     }
   }
 

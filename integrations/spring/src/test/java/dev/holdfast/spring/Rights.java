@@ -1,17 +1,21 @@
 package dev.holdfast.spring;
 
 import static dev.holdfast.spring.Ways.in;
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import apps.Everything;
+import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
+import dev.holdfast.LoginRecord;
 import dev.holdfast.spring.Ways.Way;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.EnumSet;
+import java.util.HexFormat;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.Callable;
@@ -49,7 +53,9 @@ record Rights(Ways ways, Holdfast holdfast, Site site, boolean namesFactors) {
             Map.entry("roles in a switch", this::aSwitchFollowsTheRolesOfBothPeople),
             Map.entry("reads", this::aRequestMakesOneRead),
             Map.entry("remember me", this::aRememberedLoginIsWeakInEveryChain),
-            Map.entry("wrong codes", this::fiveWrongCodesEndAPendingLogin),
+            Map.entry("wrong codes", this::tenWrongCodesLockTheAccount),
+            Map.entry("no wrong codes", this::onlyAGuessCounts),
+            Map.entry("one factor", this::admitNeedsBothFactors),
             Map.entry("codes at once", this::concurrentCodesShareTheLimit))
         .entrySet()
         .stream()
@@ -74,9 +80,10 @@ record Rights(Ways ways, Holdfast holdfast, Site site, boolean namesFactors) {
 
     device.logIn(id, "&remember-me=on");
     String other = ways.person(Way.SECOND_FACTOR);
-    device.post("/open/alone", "id=" + other + "&step=" + ways.nextStep());
+    addPasskey(other);
+    device.post("/open/passkey", "verified=on&id=" + other);
     assertEquals(in(other), device.who());
-    assertHas(device, "FACTOR_TOTP", "ROLE_USER");
+    assertHas(device, "FACTOR_WEBAUTHN", "ROLE_USER");
     assertFalse(Ways.isRemembered(device));
   }
 
@@ -174,33 +181,55 @@ record Rights(Ways ways, Holdfast holdfast, Site site, boolean namesFactors) {
     assertEquals(List.of(in(id), OUT), List.of(switched.who(), switched.get("/full")));
   }
 
-  private void fiveWrongCodesEndAPendingLogin() throws Exception {
-    String id = ways.person(Way.SECOND_FACTOR);
+  private void tenWrongCodesLockTheAccount() throws Exception {
     Site.Device device = site.device();
     for (Callable<String> guess :
         List.<Callable<String>>of(
             () -> device.post(WRONG, "recorded=on"),
             () -> device.post(WRONG, ""),
             () -> device.get(WRONG + "?recorded"))) {
-      device.logIn(id, "");
-      for (int tries = 0; tries < 5; tries++) {
-        assertEquals("wrong", guess.call());
+      String id = ways.person(Way.SECOND_FACTOR);
+      Site.Device owner = ways.logIn(Way.SECOND_FACTOR, id);
+      for (int login = 0; login < 5; login++) {
+        device.logIn(id, "");
+        assertEquals(List.of("wrong", "wrong"), List.of(guess.call(), guess.call()));
       }
-      assertEquals(OUT, withCode(device).who());
       assertEquals("over", device.get(WRONG));
+      assertEquals(OUT, withCode(device).who());
+      assertEquals(OUT, withCode(device.logIn(id, "")).who());
+      assertEquals(in(id), owner.who());
     }
+  }
 
-    // Neither views of the page nor a stranger's passwords use up a try.
-    device.logIn(id, "");
-    for (int tries = 0; tries < 4; tries++) {
-      assertEquals(List.of("wrong", "wrong"), List.of(device.post(WRONG, ""), device.get(WRONG)));
-      site.device().logIn(id, "wrong").logIn(id, "wrong");
+  /** Neither views of the page, a stranger's passwords nor right codes count. */
+  private void onlyAGuessCounts() throws Exception {
+    String id = ways.person(Way.SECOND_FACTOR);
+    for (int login = 0; login < 2; login++) {
+      Site.Device device = site.device().logIn(id, "");
+      for (int tries = 0; tries < 9; tries++) {
+        assertEquals(List.of("wrong", "wrong"), List.of(device.post(WRONG, ""), device.get(WRONG)));
+        site.device().logIn(id, "wrong");
+      }
+      assertEquals(in(id), withCode(device).who());
     }
-    assertEquals(in(id), withCode(device).who());
+  }
+
+  private void admitNeedsBothFactors() throws Exception {
+    String id = ways.person(Way.SECOND_FACTOR);
+    addPasskey(id);
+    Site.Device device = site.device();
+    device.post("/open/alone", "id=" + id + "&step=" + ways.nextStep());
+    device.post("/open/passkey", "id=" + id);
+    assertEquals(OUT, device.who());
+    device.logIn(id, "").post("/open/passkey", "id=" + id);
+    assertHas(device, "FACTOR_PASSWORD", "FACTOR_WEBAUTHN", "ROLE_USER");
+    device.post("/open/alone", "id=" + id + "&step=" + ways.nextStep());
+    assertHas(device, "FACTOR_PASSWORD", "FACTOR_TOTP", "FACTOR_WEBAUTHN", "ROLE_USER");
   }
 
   private void concurrentCodesShareTheLimit() throws Exception {
-    Site.Device device = site.device().logIn(ways.person(Way.SECOND_FACTOR), "");
+    String id = ways.person(Way.SECOND_FACTOR);
+    Site.Device device = site.device().logIn(id, "");
     Callable<String> guess = () -> device.copy("SESSION").post(WRONG, "");
     ExecutorService threads = Executors.newFixedThreadPool(12);
     List<String> answers = new ArrayList<>();
@@ -211,7 +240,15 @@ record Rights(Ways ways, Holdfast holdfast, Site site, boolean namesFactors) {
     } finally {
       threads.shutdown();
     }
-    assertEquals(5, Collections.frequency(answers, "wrong"), answers.toString());
+    LoginRecord locked = holdfast.logins().findById(id).orElseThrow();
+    assertEquals(List.of("login_failures"), locked.restrictions());
+    assertEquals(Collections.frequency(answers, "wrong"), locked.activity().failuresSinceSuccess());
+    assertEquals(OUT, withCode(device).who());
+  }
+
+  private void addPasskey(String id) {
+    byte[] coseKey = HexFormat.of().parseHex("a4010103272006215820" + "11".repeat(32));
+    holdfast.credentials().add(id, Factor.Passkey.builder(id.getBytes(UTF_8), coseKey).build());
   }
 
   private Site.Device withCode(Site.Device device) throws Exception {

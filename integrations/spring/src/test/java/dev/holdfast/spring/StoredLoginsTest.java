@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import dev.holdfast.Factor;
 import dev.holdfast.Holdfast;
 import dev.holdfast.Items;
 import dev.holdfast.junit.TestNode;
@@ -112,6 +113,17 @@ class StoredLoginsTest extends WithNode {
       assertEquals(
           Duration.ofHours(1), sessions.findById(session.getId()).getMaxInactiveInterval());
     }
+  }
+
+  @Test
+  void aNewSecondFactorStopsALoginButNoSession() {
+    HoldfastSession earlier = save(sessions.createSession(), logIn("ada", PASSWORD));
+    Authentication overtaken = logIn("ada", PASSWORD);
+    holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
+    assertNull(sessions.findById(save(sessions.createSession(), overtaken).getId()));
+    // Spring's migrateSession copies a login like this.
+    Authentication copied = SessionLogins.of(sessions.findById(earlier.getId())).orElseThrow();
+    assertNotNull(sessions.findById(save(sessions.createSession(), copied).getId()));
   }
 
   @Test

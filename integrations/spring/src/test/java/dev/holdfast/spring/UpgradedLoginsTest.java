@@ -27,9 +27,9 @@ class UpgradedLoginsTest extends WithNode {
   void oneGoesOnAsARememberedLoginWithTodaysRoles(String sample) throws Exception {
     try (var issuer = new Issuer();
         Site site = Site.of(Everything.class, arguments(issuer.arguments()))) {
-      holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
       Site.Device device = site.device();
       device.cookies.put("SESSION", new HttpCookie("SESSION", storeSample(sample)));
+      holdfast.credentials().add("ada", new Factor.Totp(new byte[20]));
       assertEquals(List.of(IN, Site.OUT), List.of(device.who(), device.get("/full")));
       assertEquals("ROLE_USER", device.get("/open/authorities"));
 
