@@ -2,16 +2,22 @@ package example;
 
 import dev.holdfast.Holdfast;
 import dev.holdfast.HoldfastException;
+import dev.holdfast.LoginRecord;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.CodePurpose;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.Set;
 import org.springframework.stereotype.Service;
 
 /** Sign-up and reset. Both accept a password only from the person who reads the address's mail. */
 @Service
 class Registration {
+  /** The reasons for which an account gets no code at an address. */
+  private static final Set<String> NO_CODE =
+      Set.of("IDENTIFIER_NOT_FOUND", "IDENTIFIER_SPELLING_DIFFERS", "STATE_FORBIDS");
+
   private final Holdfast holdfast;
   private final Outbox outbox;
 
@@ -22,31 +28,21 @@ class Registration {
 
   void signUp(String name, String email) {
     try {
-      holdfast.accounts().create(draft -> draft.displayName(name).email(email));
+      var created = holdfast.accounts().create(draft -> draft.displayName(name).email(email));
+      mailLink(created.getAccountId(), email, false);
     } catch (HoldfastException.AlreadyExists taken) {
-      if (holdfast.accounts().lookup(email).isEmpty()) {
-        // The address is in quarantine. Its code adds it to a new account.
+      LoginRecord found = holdfast.logins().only().find(email).orElse(null);
+      if (found == null || isBarredStranger(found) || !mailLink(found, email)) {
+        // The code takes the address out of quarantine, or from an account that has not proved it.
         String id = holdfast.accounts().create(draft -> draft.displayName(name)).getAccountId();
         mailLink(id, email, true);
-        return;
       }
     }
-    reset(email);
   }
 
   void reset(String email) {
     if (email.contains("@")) {
-      holdfast
-          .logins()
-          .only()
-          .find(email)
-          .ifPresent(
-              found ->
-                  mailLink(
-                      found.accountId(),
-                      // The typed spelling may be a stranger's mailbox: jeß@ finds jess@.
-                      found.identifier(),
-                      found.state() == AccountState.ACCOUNT_STATE_PENDING_DELETION));
+      holdfast.logins().only().find(email).ifPresent(found -> mailLink(found, email));
     }
   }
 
@@ -69,15 +65,29 @@ class Registration {
     return true;
   }
 
-  private void mailLink(String id, String email, boolean returning) {
+  /** The ban of whoever has typed in the address must not keep its owner out. */
+  private static boolean isBarredStranger(LoginRecord found) {
+    return found.state() == AccountState.ACCOUNT_STATE_SUSPENDED && !found.identifierVerified();
+  }
+
+  private boolean mailLink(LoginRecord found, String email) {
+    boolean isDeleted = found.state() == AccountState.ACCOUNT_STATE_PENDING_DELETION;
+    return mailLink(found.accountId(), email, isDeleted);
+  }
+
+  /** Returns false if the account gets no code. The page must not show that. */
+  private boolean mailLink(String id, String email, boolean returning) {
     try {
       var code =
           holdfast.codes().expiringAfter(Duration.ofHours(1)).create(id, purpose(returning), email);
-      outbox.send(email, new Link(id, code.value().text(), returning));
-    } catch (HoldfastException.NotFound unverified) {
-      // An unverified second address gets no code, and the answer must not show that.
-      System.getLogger("registration")
-          .log(Level.INFO, id + " gets no link: " + unverified.reason());
+      outbox.send(code.recipient(), new Link(id, code.value().text(), returning));
+      return true;
+    } catch (HoldfastException refused) {
+      if (!NO_CODE.contains(refused.reason())) {
+        throw refused;
+      }
+      System.getLogger("registration").log(Level.INFO, id + " gets no link: " + refused.reason());
+      return false;
     }
   }
 
