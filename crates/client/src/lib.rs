@@ -18,8 +18,8 @@
 //!
 //! An [`Import`] gives the same guarantee for each item. An [`Export`] that breaks must be started
 //! again. A [`Watch`] follows all changes and resumes by itself. Concurrent calls are batched. A
-//! [`Gather`] has shorthands for some calls in one realm. [`Sessions`] begins, checks, rotates,
-//! lists and ends sessions.
+//! [`Gather`] has shorthands for some calls in one realm. [`Sessions`] begins, checks, refreshes,
+//! lists and ends sessions, also those of a login with a second factor.
 //!
 //! The same code runs in production and in the simulation, except for opening connections.
 #![forbid(unsafe_code)]

@@ -1,16 +1,18 @@
 //! Login sessions that the store expires and revokes. The token is generated here, and only its
 //! hash is ever sent.
 
-use std::fmt;
+mod pending;
+mod rotation;
+mod token;
+
 use std::time::{Duration, SystemTime};
 
-use base64::Engine as _;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use holdfast_api::v1;
 use prost_types::{FieldMask, Timestamp};
-use sha2::{Digest, Sha256};
 use tonic::Code;
 
+pub use self::token::SessionToken;
+use self::token::{item_key_of_token, new_token};
 use crate::client::Client;
 use crate::config::CallOptions;
 use crate::error::{ClientError, Outcome, SERVER_TOO_OLD};
@@ -26,23 +28,6 @@ pub struct Sessions {
     collection: String,
     options: CallOptions,
     slides: bool,
-}
-
-/// The secret that authenticates a session. Its `Debug` output is redacted.
-#[derive(Clone)]
-pub struct SessionToken(String);
-
-impl SessionToken {
-    /// The text for a cookie or a header.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Debug for SessionToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("[token]")
-    }
 }
 
 impl Client {
@@ -78,7 +63,8 @@ impl Sessions {
 
     /// Completes a successful login with a new session. `record` is the login record that the
     /// credentials were checked against. `login` has the login method, the credentials used, and in
-    /// `session` the session's value and an optional lifetime.
+    /// `session` the session's value and an optional lifetime. If the record has
+    /// `second_factor_required`, a first factor leads to [`Sessions::pend`] instead.
     ///
     /// # Errors
     /// The errors of CompleteLogin. On any error, do not log the person in.
@@ -87,9 +73,10 @@ impl Sessions {
         record: &v1::GetLoginRecordResponse,
         login: v1::CompleteLoginRequest,
     ) -> Result<SessionToken, ClientError> {
-        if record.session_stamp.is_empty() {
+        // Such a server would store a session without the second factor.
+        if record.second_factor_required.is_none() {
             return Err(ClientError::server_too_old(
-                "the login record has no session stamp",
+                "the login record does not say which factors it needs",
             ));
         }
         let token = new_token()?;
@@ -121,13 +108,13 @@ impl Sessions {
         token: &str,
         fields: &[&str],
     ) -> Result<Option<v1::LookupItemResponse>, ClientError> {
-        let paths = fields.iter().map(ToString::to_string).collect();
         let request = v1::LookupItemRequest {
             parent: self.parent.clone(),
             collection: self.collection.clone(),
             key: item_key_of_token(token),
-            read_mask: (!fields.is_empty()).then_some(FieldMask { paths }),
+            read_mask: mask_of(fields),
             consistency: None,
+            include_inactive: false,
         };
         let Some(mut checked) = none_if_not_found(self.client.lookup_item(request, &self.options).await)?
         else {
@@ -177,27 +164,21 @@ impl Sessions {
         Ok(self.client.slide_session(request, &options).await?.expire_time)
     }
 
-    /// Gives a session a new token, and optionally a new value. The old token becomes invalid.
-    /// `None`: the session has ended.
+    /// Gives a session a new value, and keeps its expiry. Returns `false` if it has ended.
     ///
     /// # Errors
-    /// The errors of RotateSession. After an unknown outcome, the person may have to log in again.
-    pub async fn rotate(
+    /// The errors of UpdateItem.
+    pub async fn save(
         &self,
         token: &str,
-        value: Option<v1::rotate_session_request::Value>,
-    ) -> Result<Option<SessionToken>, ClientError> {
-        let new = new_token()?;
-        let request = v1::RotateSessionRequest {
+        value: v1::update_item_request::Value,
+    ) -> Result<bool, ClientError> {
+        let request = v1::UpdateItemRequest {
             name: self.session_resource_name(token),
-            new_key: item_key_of_token(&new),
-            value,
+            value: Some(value),
             ..Default::default()
         };
-        Ok(
-            none_if_not_found(self.client.rotate_session(request, &self.options).await)?
-                .map(|_| SessionToken(new)),
-        )
+        Ok(none_if_not_found(self.client.update_item(request, &self.options).await)?.is_some())
     }
 
     /// The sessions of an account, oldest first. Each item has `session`, and its `update_time` is
@@ -361,11 +342,9 @@ impl Sessions {
     }
 }
 
-fn new_token() -> Result<String, ClientError> {
-    let mut random = [0; 32];
-    getrandom::fill(&mut random)
-        .map_err(|error| precondition_error(format!("no token can be made: {error}")))?;
-    Ok(BASE64_URL_SAFE_NO_PAD.encode(random))
+fn mask_of(fields: &[&str]) -> Option<FieldMask> {
+    let paths = fields.iter().map(ToString::to_string).collect();
+    (!fields.is_empty()).then_some(FieldMask { paths })
 }
 
 fn has_session_id(item: &v1::Item) -> bool {
@@ -380,12 +359,6 @@ fn to_system_time(time: Option<Timestamp>) -> SystemTime {
         .unwrap_or(SystemTime::UNIX_EPOCH)
 }
 
-/// The item key of a session: the SHA-256 of its token. All client libraries compute the same key,
-/// so services in different languages can share sessions.
-fn item_key_of_token(token: &str) -> String {
-    hex::encode(Sha256::digest(token))
-}
-
 fn none_if_not_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
     match answer {
         Err(error) if error.reason == "ITEM_NOT_FOUND" => Ok(None),
@@ -395,13 +368,4 @@ fn none_if_not_found<T>(answer: Result<T, ClientError>) -> Result<Option<T>, Cli
 
 fn precondition_error(why: impl Into<String>) -> ClientError {
     ClientError::local(Code::FailedPrecondition, why, Outcome::NotApplied)
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_key_is_that_of_the_other_libraries() {
-        let expected = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
-        assert_eq!(super::item_key_of_token("abc"), expected);
-    }
 }

@@ -69,10 +69,13 @@ fn sessions_without_ids() -> Sessions {
 #[tokio::test]
 async fn a_session_is_neither_begun_nor_kept_nor_required() {
     let sessions = sessions_without_ids();
-    let without_stamp = v1::GetLoginRecordResponse::default();
+    let without_factors = v1::GetLoginRecordResponse {
+        session_stamp: "1".into(),
+        ..Default::default()
+    };
     assert_says_too_old(
         &sessions
-            .begin(&without_stamp, Default::default())
+            .begin(&without_factors, Default::default())
             .await
             .unwrap_err(),
     );
