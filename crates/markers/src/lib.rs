@@ -1,4 +1,4 @@
-//! Marks in production code for the simulation. In normal builds they compile to nothing.
+//! Marks in production code for the simulation. In a release build they compile to nothing.
 //!
 //! - [`reached!`] marks a rare branch, so that a batch of simulated runs can report branches that
 //!   no run reached.
@@ -7,7 +7,7 @@
 //!   install.
 //! - [`planted!`] enables a deliberate bug, to prove that the simulation's judges would notice it.
 //!   It is `false` unless a simulated build has the feature `planted` and the current run has
-//!   selected that bug.
+//!   selected that bug, or a test has called `with_planted`, which a release build lacks.
 //! - [`unlucky!`] marks an optimization that may be skipped at any time. The simulation skips it
 //!   now and then, to test that the code is correct without it. (FoundationDB calls this
 //!   *buggify*.)
@@ -43,7 +43,7 @@ macro_rules! crash_point {
     };
 }
 
-/// Whether the deliberate bug with this name is enabled in this simulated run.
+/// Whether the deliberate bug with this name is enabled in this simulated run or test.
 #[macro_export]
 macro_rules! planted {
     ($name:literal) => {
@@ -96,9 +96,26 @@ pub fn unlucky(name: &'static str) -> bool {
 pub fn planted(name: &'static str) -> bool {
     #[cfg(all(madsim, feature = "planted"))]
     return simulated::is_planted(name);
-    #[cfg(not(all(madsim, feature = "planted")))]
+    #[cfg(all(debug_assertions, not(madsim)))]
+    return PLANTED_IN_THREAD.get() == name;
+    #[cfg(not(any(all(madsim, feature = "planted"), all(debug_assertions, not(madsim)))))]
     {
         let _ = name;
         false
     }
+}
+
+#[cfg(all(debug_assertions, not(madsim)))]
+thread_local! {
+    static PLANTED_IN_THREAD: std::cell::Cell<&'static str> = const { std::cell::Cell::new("") };
+}
+
+/// Runs a test of synchronous code with a bug planted in this thread. It depends on debug
+/// assertions, because a feature would make Cargo compile every crate a second time for the tests.
+#[cfg(all(debug_assertions, not(madsim)))]
+pub fn with_planted<T>(name: &'static str, test: impl FnOnce() -> T) -> T {
+    let outer = PLANTED_IN_THREAD.replace(name);
+    let result = test();
+    PLANTED_IN_THREAD.set(outer);
+    result
 }
