@@ -60,6 +60,19 @@ async fn a_restriction_ends_by_itself_and_another_when_it_is_removed() {
     let both = account(&cluster, &["restrict", "eve", "chargeback", "--for", "1s"]).await;
     assert_eq!(both["restrictions"].as_array().map(Vec::len), Some(2), "{both}");
 
+    let refused = run(&cluster, &["restrict", "eve", "fraud", "--for", "1d"], 4).await;
+    assert!(refused.stderr.contains("--shorten"), "{}", refused.stderr);
+    account(
+        &cluster,
+        &["restrict", "eve", "fraud", "--for", "1d", "--shorten"],
+    )
+    .await;
+    let added = account(&cluster, &["update", "eve", "--restriction", "spam"]).await;
+    assert!(added["restrictions"].to_string().contains("T-1"), "{added}");
+    let history = cli::run(&cluster, &["account", "history", "eve"]).await;
+    assert!(history.stdout.contains("restrictions.spam"), "{}", history.stdout);
+
+    account(&cluster, &["unrestrict", "eve", "spam"]).await;
     account(&cluster, &["unrestrict", "eve", "fraud"]).await;
     wait_until_active(&cluster, "eve").await;
     run(&cluster, &["unrestrict", "eve", "fraud"], 3).await;
@@ -116,7 +129,23 @@ async fn two_accounts_are_merged_and_separated() {
     let cluster = cluster_with(&["eve", "eva"]).await;
     let itself = run(&cluster, &["merge", "eve", "eve"], 2).await;
     assert!(itself.stderr.contains("merged_account"), "{}", itself.stderr);
-    let merged = account(&cluster, &["merge", "eve", "eva", "--reason", "one person"]).await;
+    account(&cluster, &["update", "eve", "--set", "credits=5"]).await;
+    account(&cluster, &["update", "eva", "--set", "credits=100"]).await;
+    let refused = run(&cluster, &["merge", "eve", "eva"], 4).await;
+    assert!(
+        refused.stderr.contains("--keep-survivor-values"),
+        "{}",
+        refused.stderr
+    );
+    let merge = [
+        "merge",
+        "eve",
+        "eva",
+        "--keep-survivor-values",
+        "--reason",
+        "one person",
+    ];
+    let merged = account(&cluster, &merge).await;
     assert_eq!(
         merged["identifiers"].as_array().map(Vec::len),
         Some(2),

@@ -53,6 +53,8 @@ pub struct ImportOptions {
     pub mode: v1::ImportMode,
     /// Who requested the import, and why.
     pub context: Option<v1::RequestContext>,
+    /// Whether items may remove and shorten the restrictions of existing accounts.
+    pub lift_restrictions: bool,
     /// Maximum number of items without a result.
     pub window: usize,
     /// How long to wait for a result on one stream before another node is tried.
@@ -69,6 +71,7 @@ impl ImportOptions {
             import_id,
             mode,
             context: None,
+            lift_restrictions: false,
             window: 1024,
             stall_timeout: Duration::from_secs(5),
             patience: Duration::from_secs(60),
@@ -382,6 +385,7 @@ impl Import {
             context: self.options.context.clone(),
             restore: self.restore,
             mirror_generation: self.mirror_generation,
+            lift_restrictions: self.options.lift_restrictions,
         };
         v1::ImportAccountsRequest {
             payload: Some(Input::Options(options)),

@@ -49,7 +49,7 @@ const HISTORIES: &[History] = &[
     ("asked", "| j delete @, kim purge @ --reason r |", [GONE; 2]),
     (
         "shortened",
-        "| kim restrict @ fraud, j restrict @ fraud --for 1s |",
+        "| kim restrict @ fraud, j restrict @ fraud --for 1s --shorten |",
         [BANNED; 2],
     ),
     (
@@ -89,7 +89,7 @@ const HISTORIES: &[History] = &[
     ),
     (
         "renewed",
-        "| kim restrict @ fraud --for 1d, j restrict @ fraud, kim restrict @ fraud --for 2d | j restrict @ fraud",
+        "| kim restrict @ fraud --for 1d, j restrict @ fraud, kim restrict @ fraud --for 2d --shorten | j restrict @ fraud",
         [BANNED; 2],
     ),
     // Only the second cluster's start tells that its first change has lifted both.

@@ -43,9 +43,12 @@ async fn with_exports() -> Cluster {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_export_lifts_no_later_ban_unnoticed() {
     let mut cluster = with_exports().await;
-    let bare = run(&cluster, "import bare.csv --mode upsert --replace --dry-run")
-        .await
-        .json();
+    let bare = run(
+        &cluster,
+        "import bare.csv --mode upsert --replace --lift-restrictions --dry-run",
+    )
+    .await
+    .json();
     assert_eq!([&bare["created"], &bare["updated"]], [1, 250]);
     assert_eq!(
         bare["removed"],
@@ -59,6 +62,7 @@ async fn an_old_export_lifts_no_later_ban_unnoticed() {
     );
     for wrong in [
         "--if-unchanged",
+        "--lift-restrictions",
         "--mode upsert --remove-attribute plan",
         "--mode patch --remove-attribute attributes.plan",
     ] {
@@ -95,9 +99,20 @@ async fn an_old_export_lifts_no_later_ban_unnoticed() {
         "import all.jsonl --mode upsert",
     ] {
         let output = run(&cluster, line).await;
-        assert_eq!(output.json()["stale"], 250);
+        let summary = output.json_with_code(7);
+        assert_eq!(summary["stale"], 249);
+        assert_eq!(
+            summary["rejected_by_reason"],
+            json!({ "RESTRICTION_WEAKENED": 1 })
+        );
         assert!(output.stderr.contains("--if-unchanged"), "{}", output.stderr);
     }
+    let state = async || run(&cluster, "account get u7").await.json()["account"]["state"].take();
+    assert_eq!(state().await, "SUSPENDED");
+    run(&cluster, "import all.jsonl --mode upsert --lift-restrictions")
+        .await
+        .json();
+    assert_eq!(state().await, "ACTIVE");
     cluster.kill(1);
     let blind = run(&cluster, "import all.jsonl --mode patch --if-unchanged --dry-run")
         .await
@@ -126,9 +141,12 @@ async fn a_dry_run_names_a_shorter_ban_a_lost_proof_and_a_missing_realm() {
         std::fs::write(cluster.path().join(file), line.to_string()).unwrap();
     }
     run(&cluster, "import now.jsonl").await.json();
-    let planned = run(&cluster, "import old.jsonl --mode upsert --dry-run")
-        .await
-        .json();
+    let planned = run(
+        &cluster,
+        "import old.jsonl --mode upsert --lift-restrictions --dry-run",
+    )
+    .await
+    .json();
     assert_eq!(
         planned["removed"],
         json!({ "restrictions_shortened": 1, "verifications": 1 })

@@ -142,7 +142,7 @@ async fn act(client: &Client, realm: &str, act: &Act) -> Result<(), ClientError>
         26..28 => call!(client, delete_collection, { "name": cart, "context": by }).map(drop),
         28 if *key == "a" => call!(client, purge_account, { "name": name, "context": by }).map(drop),
         28..30 => call!(client, delete_account, { "name": name, "context": by }).map(drop),
-        30 => call!(client, merge_accounts, { "name": name, "merged_account": other, "context": by }).map(drop),
+        30 => call!(client, merge_accounts, { "name": name, "merged_account": other, "keep_survivor_values": true, "context": by }).map(drop),
         _ if account.merged_into.is_empty() => call!(client, undelete_account, { "name": name, "context": by }).map(drop),
         _ => call!(client, undo_merge, { "name": name, "context": by }).map(drop),
     }

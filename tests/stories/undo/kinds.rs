@@ -194,8 +194,8 @@ async fn a_shortened_ban_comes_back_and_a_replaced_one_is_not_lifted() {
     stage.script("", before).await;
     stage.back_up().await;
     let job = "item put ada cart book --json 1 --ttl 1s
-        account restrict ada fraud --for 1s
-        account update bob --restriction banned
+        account restrict ada fraud --for 1s --shorten
+        account update bob --remove-restriction fraud --add-restriction banned
         account create --id new
         item put new cart book --json 1
         account hold new --case case-1";
@@ -237,7 +237,7 @@ async fn earlier_bans_and_rules_still_count() {
         collection set cart --feed true
         item put ada tokens hush-key --json \"hush-value\"
         collection set tokens --secret false
-        account update bob --restriction spam --actor job
+        account update bob --remove-restriction fraud --add-restriction spam --actor job
         account restrict bob fraud --for 1h
         account delete bob --actor job";
     stage.script("", since).await;

@@ -83,7 +83,7 @@ async fn a_transfer_stays_whole_if_one_side_cannot_go_back() {
     }
     let since = "item add changed credit balance 1
         account delete deleted
-        account merge heir merged
+        account merge heir merged --keep-survivor-values
         account purge purged --reason asked
         item put spent credit balance --json 100";
     stage.script("", since).await;

@@ -33,7 +33,8 @@ pub(crate) struct Set {
     /// The roles that may read the collection [initially: application,login].
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = parse_role)]
     read_roles: Vec<v1::Role>,
-    /// The roles that may write to the collection [initially: application,login].
+    /// The roles that may write to the collection [initially: application,login; but only login
+    /// may store or change a session].
     #[arg(long, value_name = "ROLE,…", value_delimiter = ',', value_parser = parse_role)]
     write_roles: Vec<v1::Role>,
     /// Only these callers may use the collection, besides operators. `*`: all that have one of the
@@ -46,10 +47,12 @@ pub(crate) struct Set {
     /// Maximum number of items per account, or for the realm [initially: 10000, or 1000000000].
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     items_max: Option<u64>,
-    /// Items without an expiry of their own expire after this time, such as 30d. 0s: never. For
-    /// sessions, this is the idle timeout.
-    #[arg(long, visible_alias = "idle-timeout", value_name = "TIME", value_parser = duration_with_unit)]
+    /// Items without an expiry of their own expire after this time, such as 30d. 0s: never.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
     default_ttl: Option<Duration>,
+    /// A session ends when it has not been used for this time, such as 30m.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit, conflicts_with = "default_ttl")]
+    idle_timeout: Option<Duration>,
     /// Whether changes of items appear in the change feed and the history, with their keys.
     #[arg(long, value_name = "BOOL")]
     feed: Option<bool>,
@@ -57,7 +60,7 @@ pub(crate) struct Set {
     #[arg(long, value_enum)]
     on_merge: Option<OnMerge>,
     /// Whether the items are login secrets, such as tokens. A personal data export then omits them
-    /// [initially: true with --callers, or if only login may read them].
+    /// [initially: true with --unique-keys or --callers, or if only login may read them].
     #[arg(long, value_name = "BOOL")]
     secret: Option<bool>,
     /// Whether a key belongs to at most one account, so that `item lookup` finds it. This can be
@@ -65,21 +68,30 @@ pub(crate) struct Set {
     #[arg(long, value_name = "BOOL")]
     unique_keys: Option<bool>,
     /// The items are sessions, which end with a restriction or a new password. This needs
-    /// --default-ttl, and can be chosen only when the collection is declared.
+    /// --idle-timeout, and can be chosen only when the collection is declared.
     #[arg(long)]
     sessions: bool,
+    /// Whether the items let someone into their account, as API tokens do. `account secure` then
+    /// empties the collection [initially: it asks, if the items are secret or have unique keys].
+    #[arg(long, value_name = "BOOL")]
+    tokens: Option<bool>,
     /// Who owns the items. This can be chosen only when the collection is declared [initially:
     /// account].
     #[arg(long, value_enum)]
     owner: Option<Owner>,
     /// Maximum TTL of a realm-owned item. 0s: --default-ttl, or unlimited with --no-personal-data.
-    /// For sessions, this is the absolute timeout, and 0s means none.
-    #[arg(long, visible_alias = "absolute-timeout", value_name = "TIME", value_parser = duration_with_unit)]
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit)]
     ttl_max: Option<Duration>,
-    /// Whether a login at --items-max ends the account's oldest session. That limit must be at most
-    /// 32 [initially: false].
+    /// A session ends this long after its login, however much it is used. 0s: no limit.
+    #[arg(long, value_name = "TIME", value_parser = duration_with_unit, conflicts_with = "ttl_max")]
+    absolute_timeout: Option<Duration>,
+    /// Whether a login at --items-max ends the account's least recently used session. That limit
+    /// must be at most 32 [initially: false].
     #[arg(long, value_name = "BOOL")]
     evict_oldest: Option<bool>,
+    /// Whether the end of each session is recorded for `watch --logins` [initially: false].
+    #[arg(long, value_name = "BOOL")]
+    session_events: Option<bool>,
     /// Declare that the items of this realm-owned collection are not personal data, so they need
     /// not expire.
     #[arg(long, value_name = "BOOL")]
@@ -111,6 +123,7 @@ enum Owner {
 /// Remove a collection from the realm's rules.
 ///
 /// Its items stay until they expire or their accounts are purged. Declare it again to access them.
+/// Sessions end for good.
 #[derive(Debug, Args)]
 pub(crate) struct Remove {
     /// Name of the collection.
@@ -129,7 +142,8 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
                 set.apply_to(config.collections.entry(set.name.clone()).or_default());
                 Ok(())
             };
-            change_rules(global, "collections", &set.why, declare).await?
+            let changed = change_rules(global, "collections", &set.why, declare).await;
+            changed.map_err(|failure| set.with_option_names(failure))?
         }
         Collection::Drop(Remove { name, why }) => {
             let missing = || Failure::new(Exit::NotFound, format!("the realm has no collection {name}"));
@@ -161,12 +175,30 @@ pub(crate) async fn run(command: &Collection, global: &Global) -> Result<(), Fai
             "TTL MAX",
             "SESSIONS",
             "EVICTS",
+            "TOKENS",
         ];
         output::format_table(&head, config.collections.iter().map(collection_row).collect())
     })
 }
 
 impl Set {
+    /// The server knows the timeouts of sessions by other names than their options have.
+    fn with_option_names(&self, mut failure: Failure) -> Failure {
+        if self.sessions || self.idle_timeout.is_some() || self.absolute_timeout.is_some() {
+            let path = format!("realm.config.collections[\"{}\"]", self.name);
+            for (field, option, plain) in [
+                ("default_ttl", "--idle-timeout", self.default_ttl),
+                ("ttl_max", "--absolute-timeout", self.ttl_max),
+            ] {
+                if plain.is_none() {
+                    let message = failure.message.replace(&format!("{path}.{field}"), option);
+                    failure.message = message.replace(&format!("`{field}`"), option);
+                }
+            }
+        }
+        failure
+    }
+
     fn apply_to(&self, collection: &mut v1::Collection) {
         for (roles, new) in [
             (&mut collection.read_roles, &self.read_roles),
@@ -185,13 +217,15 @@ impl Set {
         collection.items_max = self.items_max.unwrap_or(collection.items_max);
         collection.feed = self.feed.unwrap_or(collection.feed);
         collection.secret = self.secret.or(collection.secret);
+        collection.tokens = self.tokens.or(collection.tokens);
+        collection.session_events = self.session_events.or(collection.session_events);
         collection.unique_keys = self.unique_keys.or(collection.unique_keys);
         collection.sessions = self.sessions.then_some(true).or(collection.sessions);
-        if let Some(ttl) = self.default_ttl {
+        if let Some(ttl) = self.default_ttl.or(self.idle_timeout) {
             collection.default_ttl = (!ttl.is_zero()).then(|| time::duration(ttl));
         }
         collection.no_personal_data = self.no_personal_data.unwrap_or(collection.no_personal_data);
-        if let Some(ttl) = self.ttl_max {
+        if let Some(ttl) = self.ttl_max.or(self.absolute_timeout) {
             // For a session collection, send an explicit zero. An absent `ttl_max` would keep the
             // current absolute timeout.
             collection.ttl_max = (!ttl.is_zero() || collection.sessions()).then(|| time::duration(ttl));
@@ -226,7 +260,10 @@ fn collection_row((name, collection): (&String, &v1::Collection)) -> Vec<String>
     vec![
         name.clone(),
         role_names(collection.read_roles()).join(","),
-        role_names(collection.write_roles()).join(","),
+        match collection.write_roles.is_empty() {
+            true => "login (application may end)".to_owned(),
+            false => role_names(collection.write_roles()).join(","),
+        },
         if collection.callers.is_empty() {
             "*".to_owned()
         } else {
@@ -237,7 +274,10 @@ fn collection_row((name, collection): (&String, &v1::Collection)) -> Vec<String>
         collection
             .default_ttl
             .map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
-        collection.feed.to_string(),
+        match collection.session_events() {
+            true => "session-events".to_owned(),
+            false => collection.feed.to_string(),
+        },
         fate.to_lowercase().replace('_', "-"),
         collection.secret.map_or("-".to_owned(), |is| is.to_string()),
         collection.unique_keys().to_string(),
@@ -245,5 +285,40 @@ fn collection_row((name, collection): (&String, &v1::Collection)) -> Vec<String>
         ttl_max.map_or("-".to_owned(), |ttl| duration_text(Some(ttl))),
         collection.sessions().to_string(),
         collection.evict_oldest().to_string(),
+        collection.tokens.map_or("-".to_owned(), |is| is.to_string()),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct Line {
+        #[command(flatten)]
+        set: Set,
+    }
+
+    #[test]
+    fn an_error_names_the_option_that_was_typed() {
+        for option in [
+            "--idle-timeout",
+            "--absolute-timeout",
+            "--default-ttl",
+            "--ttl-max",
+        ] {
+            let said = Line::try_parse_from(["set", "web", option, "30"])
+                .unwrap_err()
+                .to_string();
+            assert!(said.contains(&format!("'{option} <TIME>'")), "{said}");
+        }
+        let set = Line::parse_from(["set", "web", "--idle-timeout", "1h"]).set;
+        let refusal = Failure::usage("realm.config.collections[\"web\"].default_ttl: exceeds `ttl_max`");
+        assert_eq!(
+            set.with_option_names(refusal).message,
+            "--idle-timeout: exceeds --absolute-timeout"
+        );
+    }
 }

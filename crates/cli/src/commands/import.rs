@@ -120,6 +120,7 @@ impl Import {
             parent,
             self.mode,
             self.restore,
+            &self.edits,
             self.why.request_context(),
             realm,
         )?)
@@ -129,6 +130,7 @@ impl Import {
         let mut options = ImportOptions::new(global.realm_name(), import_id, self.mode.into());
         options.context = self.why.request_context();
         options.window = self.window;
+        options.lift_restrictions = self.edits.lift_restrictions;
         if let Some(timeout) = global.timeout {
             options.patience = timeout;
         }

@@ -106,6 +106,7 @@ impl ItemValidator {
         parent: String,
         mode: Mode,
         restore: bool,
+        edits: &crate::EditArgs,
         context: Option<v1::RequestContext>,
         realm: Option<&v1::Realm>,
     ) -> Result<Self, Error> {
@@ -116,6 +117,7 @@ impl ItemValidator {
             context,
             restore,
             mirror_generation: 1,
+            lift_restrictions: edits.lift_restrictions,
         });
         let options = options.map_err(|why| Error::invalid(Problem::from(why).message))?;
         let config = realm.and_then(|realm| realm.config.clone());

@@ -24,6 +24,10 @@ pub struct EditArgs {
     /// has for it. May be repeated.
     #[arg(long, value_name = "NAME", value_parser = parse_attribute_name)]
     remove_attribute: Vec<String>,
+    /// With `--mode upsert` or `patch`: let lines remove and shorten restrictions. Without it, an
+    /// upsert rejects such a line, and a patch keeps the later end.
+    #[arg(long)]
+    pub lift_restrictions: bool,
 }
 
 impl EditArgs {
@@ -31,6 +35,9 @@ impl EditArgs {
     pub fn check(&self, mode: Mode) -> Result<(), Error> {
         if self.if_unchanged && !matches!(mode, Mode::Upsert | Mode::Patch) {
             return Err(Error::invalid("--if-unchanged needs --mode upsert or patch"));
+        }
+        if self.lift_restrictions && !matches!(mode, Mode::Upsert | Mode::Patch) {
+            return Err(Error::invalid("--lift-restrictions needs --mode upsert or patch"));
         }
         if !self.remove_attribute.is_empty() && mode != Mode::Patch {
             return Err(Error::invalid("--remove-attribute needs --mode patch"));
@@ -41,9 +48,14 @@ impl EditArgs {
     /// The options as a string without spaces, to check that a resumed import has the same ones.
     pub fn resume_fingerprint(&self) -> String {
         let condition = if self.if_unchanged { "+if-unchanged" } else { "" };
+        let lifting = if self.lift_restrictions {
+            "+lift-restrictions"
+        } else {
+            ""
+        };
         self.remove_attribute
             .iter()
-            .fold(condition.to_owned(), |word, name| word + "," + name)
+            .fold([condition, lifting].concat(), |word, name| word + "," + name)
     }
 
     /// Applies `--if-unchanged` and `--remove-attribute` to an import item. `revision` is the

@@ -11,7 +11,8 @@ pub enum Mode {
     /// Reject the line.
     #[default]
     Create,
-    /// Replace the account by the line. Everything that the line lacks is removed.
+    /// Replace the account by the line. Everything that the line lacks is removed. For restrictions,
+    /// that needs --lift-restrictions.
     Upsert,
     /// Leave the account unchanged.
     Skip,
@@ -76,7 +77,7 @@ impl Mode {
         if self == Mode::Upsert && !replace {
             return Err(Error::invalid(
                 "--mode upsert replaces whole accounts: they would lose everything that the table has no \
-                 column for, and a suspended account without its restrictions could be used again",
+                 column for",
             )
             .hint(
                 "to change only what the table has, use --mode patch; if each row is a complete account, add \

@@ -102,6 +102,10 @@ impl PutBackStatement {
             if has_unconverted_credentials(&rows[&id], &secrets) {
                 change.fields.retain(|field| field != "credentials");
             }
+            // `put_back` gets the whole list of restrictions, so it needs no single codes.
+            change
+                .fields
+                .retain(|field| !holdfast_accounts::is_restriction_code_field(field));
             let original_hash = match &rows[&id] {
                 User::Present(row) => restore_row_hash_if_unchanged(&mut secrets, row),
                 _ => None,

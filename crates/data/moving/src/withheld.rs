@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_accounts::LOCKOUT_REASON;
+use holdfast_accounts::{LOCKOUT_REASON, is_restriction_code_field};
 use holdfast_client::v1;
 use holdfast_client::v1::AccountState::{Active, Deleted, Suspended};
 use holdfast_client::v1::ChangeKind::{Created, MergeUndone, Snapshot, Undeleted, Updated};
@@ -60,7 +60,11 @@ pub(crate) fn is_lockout_or_expiry(change: &v1::AccountChange) -> bool {
     let is_lockout = (change.context.as_ref()).is_some_and(|context| context.reason == LOCKOUT_REASON)
         && restrictions.any(restrictions::is_lockout);
     let is_expiry = change.kind() == Updated && change.request_id.is_empty() && change.caller == "holdfast";
-    change.fields == [restrictions::RESTRICTIONS_PATH] && (is_lockout || is_expiry)
+    let fields = change
+        .fields
+        .iter()
+        .filter(|field| !is_restriction_code_field(field));
+    fields.eq([restrictions::RESTRICTIONS_PATH]) && (is_lockout || is_expiry)
 }
 
 /// Whether `move settle` has reconciled the row at `revision`, and the account has since lost the

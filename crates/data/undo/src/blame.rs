@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD};
+use holdfast_accounts::{ChangeEvent, ChangeKind, SESSIONS_FIELD, is_restriction_code_field};
 use holdfast_client::v1::{self, AccountState};
 use holdfast_types::{Millis, Realm};
 
@@ -191,6 +191,7 @@ fn changed_fields(realm: &Realm, event: &ChangeEvent) -> BTreeSet<Field> {
     if event.items.is_empty() || event.items.iter().any(|item| item.place.key.is_empty()) {
         // An undo never restores sessions, so an event that ends sessions causes no conflict.
         let fields = event.fields.iter().filter(|field| *field != SESSIONS_FIELD);
+        let fields = fields.filter(|field| !is_restriction_code_field(field));
         return fields.cloned().map(Field::Other).collect();
     }
     event

@@ -241,6 +241,8 @@ impl Writer {
             };
             return Ok(client.remove_restriction(request, call).await?.revision);
         };
+        let had_case =
+            matches!(&change.from, Some(Value::Restriction(from)) if !from.case_reference.is_empty());
         let request = v1::AddRestrictionRequest {
             name,
             code,
@@ -248,6 +250,8 @@ impl Writer {
             context,
             end: to.expire_time.map(v1::add_restriction_request::End::ExpireTime),
             case_reference: to.case_reference.clone(),
+            shorten: change.lifts_restriction(),
+            clear_case_reference: to.case_reference.is_empty() && had_case,
             ..Default::default()
         };
         Ok(client.add_restriction(request, call).await?.revision)
@@ -290,7 +294,11 @@ impl Writer {
         let request = v1::ReplaceCredentialRequest {
             name,
             credential_id,
-            credential,
+            // The earlier value has an outdated etag, which must not become a condition.
+            credential: credential.map(|earlier| v1::Credential {
+                etag: String::new(),
+                ..earlier
+            }),
             etag,
             context,
             ..Default::default()

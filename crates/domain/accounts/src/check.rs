@@ -14,6 +14,7 @@ mod identifiers;
 mod items;
 mod lifecycle;
 mod secrets;
+mod takeover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,7 +25,7 @@ use holdfast_types::{
 };
 use unicode_segmentation::UnicodeSegmentation;
 
-pub use self::credential::credential_violations;
+pub use self::credential::{check_login_method, credential_violations};
 use crate::limits::*;
 use crate::normalize::{
     canonicalize_for_lookup, canonicalize_new_identifier, canonicalize_restored_identifier, check_issuer,
@@ -137,7 +138,7 @@ impl<'a> Check<'a> {
         self.check_locale(&new.locale);
         self.check_time_zone(&new.time_zone);
         self.check_labels(&new.labels);
-        self.check_restrictions(&new.restrictions);
+        self.check_restrictions("account.restrictions", &new.restrictions);
         self.check_restriction_terms(&new.restriction_terms);
         self.check_attributes("account.attributes", &new.attributes);
         self.check_credentials(&new.credentials);
@@ -162,6 +163,7 @@ impl<'a> Check<'a> {
             restriction_terms,
             set_attributes,
             remove_attributes,
+            lift_restrictions,
         } = update;
         let any = display_name.is_some()
             || locale.is_some()
@@ -188,8 +190,14 @@ impl<'a> Check<'a> {
             self.check_labels(labels);
         }
         if let Some(restrictions) = restrictions {
-            self.check_restrictions(restrictions);
+            self.check_restrictions("account.restrictions", restrictions);
         }
+        self.check_restrictions("lift_restrictions", lift_restrictions);
+        self.require(
+            lift_restrictions.is_empty() || restrictions.is_some(),
+            "lift_restrictions",
+            "lifts nothing by itself; also put `restrictions` into `update_mask`, with those that stay",
+        );
         self.check_restriction_terms(restriction_terms);
         self.check_attributes("set_attributes", set_attributes);
         for name in remove_attributes {
@@ -436,17 +444,12 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn check_restrictions(&mut self, codes: &BTreeSet<String>) {
-        self.require_at_most(
-            "account.restrictions",
-            codes.len(),
-            RESTRICTIONS_MAX,
-            "restrictions",
-        );
+    fn check_restrictions(&mut self, field: &str, codes: &BTreeSet<String>) {
+        self.require_at_most(field, codes.len(), RESTRICTIONS_MAX, "restrictions");
         for code in codes {
             self.require(
                 is_valid_name(code, "_"),
-                "account.restrictions",
+                field,
                 format_args!("a code {INVALID_NAME_MESSAGE}"),
             );
         }

@@ -134,6 +134,9 @@ impl DigestInput {
     }
 
     fn put_import_edit(&mut self, edit: &ExistingAccountEdit) {
+        if edit.lift_restrictions {
+            self.put_tag(lifecycle::LIFTING_TAG);
+        }
         if *edit != ExistingAccountEdit::default() {
             self.put_tag_and_etag(81, edit.etag.as_deref());
             self.put_list(&edit.remove_attributes, |hash, name| hash.put_text(name));
@@ -174,6 +177,7 @@ impl DigestInput {
             restriction_actors: _,
             legal_holds: _,
             merged_into: _,
+            secure_time: _,
         } = past;
         self.put_option(*create_time, |hash, Millis(time)| hash.put_number(time));
         self.put_option(*deletion, |hash, deletion| {
@@ -205,6 +209,10 @@ impl DigestInput {
         self.put_attributes(&update.set_attributes);
         self.put_list(&update.remove_attributes, |hash, name| hash.put_text(name));
         self.put_restriction_terms(&update.restriction_terms);
+        if !update.lift_restrictions.is_empty() {
+            self.put_tag(lifecycle::LIFTING_TAG);
+            self.put_list(&update.lift_restrictions, |hash, code| hash.put_text(code));
+        }
     }
 
     fn put_identifier_change(&mut self, change: &IdentifierChange) {
@@ -506,10 +514,12 @@ pub(crate) mod tests {
             Operation::ChangeIdentifiers(ChangeIdentifiers::default()),
             Operation::ChangeIdentifiers(ChangeIdentifiers {
                 etag: None,
+                kept_session: None,
                 changes: vec![IdentifierChange::Remove(reference.clone())],
             }),
             Operation::ChangeIdentifiers(ChangeIdentifiers {
                 etag: None,
+                kept_session: None,
                 changes: vec![IdentifierChange::Remove(IdentifierRef {
                     kind: IdentifierKind::Username,
                     ..reference

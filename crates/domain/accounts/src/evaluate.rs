@@ -1,7 +1,7 @@
 //! Turns a request into a plan. This is the part that all operations share.
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, IdentifierKind, Refusal, Rejection, RequestId};
+use holdfast_types::{Account, Feature, IdentifierKind, Refusal, Rejection, RequestId};
 
 use crate::digest::digest;
 use crate::draft::{AccountEffect, OpResult, OperationError, OtherAccountChange, PlanDraft};
@@ -88,7 +88,9 @@ fn evaluate_with_stored_id_spelling<V: View>(
         Err(OperationError::View(error)) => return Err(EvaluateError::View(error)),
         Err(OperationError::Inconsistent(what)) => return Err(EvaluateError::Inconsistent(what)),
     };
-    let unrecorded = matches!(outcome, Outcome::Refused { .. }) && planted!("refusal-not-recorded");
+    let is_readable =
+        |refusal: &Refusal| !refusal.is_new() || Feature::NewRefusals.is_available_at(view.feature_level());
+    let unrecorded = matches!(&outcome, Outcome::Refused { refusal, .. } if !is_readable(refusal) || planted!("refusal-not-recorded"));
     if let Some((key, digest)) = record_key
         && !unrecorded
     {
@@ -144,11 +146,12 @@ fn run_operation<V: View>(draft: &mut PlanDraft<'_, V>) -> OpResult<AccountEffec
     }?;
     crate::items::require_session(draft, &effect.after.id)?;
     // Logins are exempt from the limits: a failed login must count, and may restrict the account,
-    // even if its record is too large. Also exempt are legal holds that a restore re-applies, and
-    // restrictions that Holdfast sets itself.
+    // even if its record is too large. Also exempt are legal holds that a restore re-applies,
+    // restrictions that Holdfast sets itself, and the handling of a takeover.
     let is_exempt = matches!(
         request.operation,
         Operation::RecordLogin(_)
+            | Operation::Lifecycle(Lifecycle::Secure(_))
             | Operation::Privacy(Privacy::Reinstate(_) | Privacy::GiveUp(_))
             | Operation::Mirror(MirrorRequest {
                 row: SourceRow::Unreadable,
@@ -169,6 +172,7 @@ fn write_changes_and_side_effects<V: View>(
     draft: &mut PlanDraft<'_, V>,
     effect: AccountEffect,
 ) -> OpResult<OperationResult, V> {
+    side_effects::refuse_unnamed_liftings(draft, &effect)?;
     side_effects::add_credential_effects(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();
@@ -196,6 +200,12 @@ fn write_changes_and_side_effects<V: View>(
     if let Some((reason, event)) = reason.zip(events.last_mut()) {
         reason.clone_into(&mut event.actor.reason);
     }
+    // Login events come first, so that none follows the purge of its account.
+    let login_events = draft.take_login_events(&after.id);
+    if !login_events.is_empty() {
+        events.splice(..0, login_events);
+    }
+    draft.remove_trails_of_ended_sessions()?;
     events.extend(draft.flush_item_writes(&after));
     let revision = after.revision;
     let outcome = match (refusal, items) {
@@ -270,12 +280,17 @@ fn write_account<V: View>(
     if let Operation::Lifecycle(Lifecycle::EndSessions { .. }) = draft.request.operation {
         beside.push(event::SESSIONS_FIELD);
     }
+    let mut fields = event::changed_fields(&beside, before, after);
+    // The previous release would not erase the codes after a purge.
+    if kind != ChangeKind::Purged && draft.has_feature(Feature::NamedLiftings) {
+        event::add_restriction_codes(&mut fields, before, after);
+    }
     let key = RowKey::Account(after.id.clone());
     let event = ChangeEvent {
         kind,
         account: after.id.clone(),
         revision: after.revision,
-        fields: event::changed_fields(&beside, before, after),
+        fields,
         identifier_kinds,
         actor: draft.request.actor.clone(),
         caller: Some(draft.request.caller.clone()),
@@ -283,6 +298,7 @@ fn write_account<V: View>(
         previous: draft.row_stamp_when_read(&key),
         other_account: None,
         items: Vec::new(),
+        login: None,
     };
     side_effects::add_account_effects(draft, kind, before, after)?;
     if let Some(before) = before {

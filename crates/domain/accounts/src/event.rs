@@ -9,6 +9,15 @@ use holdfast_types::{
 /// changes do not list it, even if they end sessions.
 pub const SESSIONS_FIELD: &str = "sessions";
 
+/// The prefix of an entry in [`ChangeEvent::fields`] that names the code of a restriction.
+const RESTRICTION_CODE_PREFIX: &str = "restrictions.";
+
+/// Whether an entry in [`ChangeEvent::fields`] names a restriction's code. Such an entry stands
+/// beside `restrictions`. It says something about a person, so a purge erases it like the reason.
+pub fn is_restriction_code_field(field: &str) -> bool {
+    field.starts_with(RESTRICTION_CODE_PREFIX)
+}
+
 /// One change of one account.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEvent {
@@ -37,6 +46,8 @@ pub struct ChangeEvent {
     pub other_account: Option<AccountId>,
     /// The items that changed. In an item event, `previous` points to the previous item event.
     pub items: Vec<ItemChange>,
+    /// Set for a login event, which has no revision and is not part of the account's history.
+    pub login: Option<Box<crate::LoginDetails>>,
 }
 
 /// The change of an item.
@@ -78,9 +89,25 @@ pub enum ChangeKind {
     MergeUndone,
     /// Items changed. The account keeps its revision.
     ItemsChanged,
+    /// A login succeeded.
+    LoggedIn,
+    /// A login failed.
+    LoginFailed,
+    /// One session ended.
+    SessionEnded,
+    /// All sessions in a collection ended, of one account or of the realm.
+    SessionsEnded,
 }
 
 impl ChangeKind {
+    /// Whether this is a kind of login event. Those have a log of their own.
+    pub fn is_login_event(self) -> bool {
+        matches!(
+            self,
+            Self::LoggedIn | Self::LoginFailed | Self::SessionEnded | Self::SessionsEnded
+        )
+    }
+
     /// Whether this kind of change involves two accounts, so that each event names the other
     /// account.
     pub(crate) fn involves_two_accounts(self) -> bool {
@@ -103,6 +130,7 @@ pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &
         ("locale", before.locale != after.locale),
         ("merged_into", before.merge != after.merge),
         ("restrictions", before.restrictions != after.restrictions),
+        ("secure_time", after.secure_time > before.secure_time),
         ("time_zone", before.time_zone != after.time_zone),
     ];
     let fixed = fixed
@@ -121,6 +149,24 @@ pub(crate) fn changed_fields(beside: &[&str], before: Option<&Account>, after: &
     let mut fields: Vec<String> = fixed.chain(attributes).collect();
     fields.sort();
     fields
+}
+
+/// Adds to the sorted `fields` the code of each restriction that was added, changed or removed.
+pub(crate) fn add_restriction_codes(fields: &mut Vec<String>, before: Option<&Account>, after: &Account) {
+    let (had, has) = (
+        before.map_or(&[][..], |before| &before.restrictions),
+        &after.restrictions[..],
+    );
+    if had == has {
+        return;
+    }
+    let differing = had
+        .iter()
+        .chain(has)
+        .filter(|one| had.contains(one) != has.contains(one));
+    fields.extend(differing.map(|one| format!("{RESTRICTION_CODE_PREFIX}{}", one.code)));
+    fields.sort();
+    fields.dedup();
 }
 
 /// The kinds of the identifiers in which two states of an account differ.

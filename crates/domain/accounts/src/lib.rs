@@ -55,11 +55,13 @@ mod identifiers;
 mod items;
 mod lifecycle;
 pub mod limits;
+mod login_events;
 mod lookup;
 mod merge;
 mod mirrored;
 pub mod normalize;
 mod operation;
+mod pending_login;
 mod plan;
 mod realm;
 mod record;
@@ -74,25 +76,28 @@ mod size;
 pub mod testing;
 mod verification;
 mod view;
+mod ways_in;
 
 pub use availability::{Availability, availability};
-pub use check::{credential_violations, hash};
+pub use check::{check_login_method, credential_violations, hash};
 pub use digest::digest;
 pub use evaluate::evaluate;
-pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD};
+pub use event::{ChangeEvent, ChangeKind, ItemChange, SESSIONS_FIELD, is_restriction_code_field};
 pub use items::{
-    Found, ItemKeyLookup, end_stale_sessions, find_inventory, find_item, is_listed, item_bytes,
-    legal_hold_copy, look_up_item, needs_cleanup, placeholder_account_for_key, read_taken_items,
-    unique_key_claim,
+    EvictionRank, Found, ItemKeyLookup, SessionSurvey, SharedItems, end_stale_sessions, find_inventory,
+    find_item, is_listed, item_bytes, legal_hold_copy, look_up_item, needs_cleanup,
+    placeholder_account_for_key, read_taken_items, unique_key_claim,
 };
-pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms};
+pub use lifecycle::{Lifecycle, NewRestriction, RestrictionEnd, RestrictionTerms, Takeover};
+pub use login_events::{LoginDetails, SessionEndCause, realm_sessions_ended};
 pub use lookup::{
     LoginName, LookupResult, clear_obsolete_undo_time, find_account, find_final_survivor, look_up,
     look_up_login, look_up_passkey, read_account, read_credentials,
 };
 pub use merge::{MovedByMerge, Remains};
 pub use normalize::canonicalize;
-pub use operation::{LOCKED_OUT, LOCKOUT_REASON};
+pub use operation::{LOCKED_OUT, LOCKOUT_REASON, TAKEOVER};
+pub use pending_login::{PENDING_LOGIN_LIFETIME_MS, PendingLogin};
 pub use plan::{Context, EvaluateError, Evaluation, Plan, RequiredRight};
 pub use realm::{changes_claim_keys, check_config, is_attribute_name, is_collection_name};
 pub use record::{
@@ -100,7 +105,7 @@ pub use record::{
 };
 pub use request::{
     ChangeIdentifiers, ChangesToReapply, ConsumedLoginProof, CredentialTimes, ExistingAccountEdit, Expiry,
-    ExportedCanonicalForm, IdentifierChange, IdentifierOperation, IdentifierRef, ImportMode,
+    ExportedCanonicalForm, FirstFactor, IdentifierChange, IdentifierOperation, IdentifierRef, ImportMode,
     ImportedCredential, ImportedSecrets, ItemAction, ItemCleanupStep, ItemCondition, ItemExpiryBatch,
     ItemStep, Login, MirrorRequest, NewAccount, NewAttribute, NewConsent, NewCredential, NewIdentifier,
     NewVerification, NewVerificationCode, Operation, Part, Privacy, Redemption, ReplaceCredential, Request,
@@ -116,5 +121,5 @@ pub use search::{
 };
 pub use secrets::{passkey_claim, passkey_claims};
 pub use size::{record_bytes, usage_of};
-pub use verification::{matches_stored_code, recorded_request_id, verification_code};
+pub use verification::{code_recipient, matches_stored_code, recorded_request_id, verification_code};
 pub use view::{Versioned, View};

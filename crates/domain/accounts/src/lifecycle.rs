@@ -1,12 +1,18 @@
 //! The requests about an account's lifecycle: individual restrictions, legal holds, a purge without
 //! a grace period, and merges.
 
+use std::collections::BTreeSet;
+
 use holdfast_types::{AccountId, Millis, Secret};
+
+use crate::SharedItems;
+
+use crate::IdentifierRef;
 
 /// A change to an account's lifecycle: restrictions, sessions, legal holds, purges and merges.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lifecycle {
-    /// Adds one restriction, or replaces the one with the same code.
+    /// Adds one restriction, or changes the one with the same code.
     AddRestriction(NewRestriction),
     /// Removes one restriction.
     RemoveRestriction {
@@ -26,6 +32,8 @@ pub enum Lifecycle {
         /// See [`Operation::kept_session`](crate::Operation::kept_session).
         kept_session: Option<holdfast_types::KeptSession>,
     },
+    /// Takes the account back from an intruder.
+    Secure(Takeover),
     /// Keeps the account from being purged. A second hold for the same case replaces the first.
     PlaceLegalHold {
         /// The case reference.
@@ -49,6 +57,12 @@ pub enum Lifecycle {
         /// account has no key for. It is not part of the request digest. Without it, the survivor
         /// gets no new keys.
         key_seed: Option<Secret<[u8; 32]>>,
+        /// Whether the survivor's value stays where both accounts have one. Otherwise such a merge
+        /// is refused.
+        keep_survivor_values: bool,
+        /// The leader's comparison of the accounts' items. It is not part of the request digest.
+        /// If the merge needs a newer one, it is rejected with `ScanOutdated`.
+        shared_items: Option<SharedItems>,
     },
     /// Separates this account from the one that it was merged into.
     UndoMerge,
@@ -60,6 +74,21 @@ pub enum Lifecycle {
     },
 }
 
+/// What support has found out about the takeover of an account.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Takeover {
+    /// The account loses the identifiers that it has gained at or after this time.
+    pub since: Millis,
+    /// The identifiers that the account keeps or gets back, verified and enabled for logins.
+    pub owner_identifiers: Vec<IdentifierRef>,
+    /// The collections to empty, besides those that are declared to hold tokens.
+    pub empty_collections: BTreeSet<String>,
+    /// The collections whose items stay, although they may be tokens.
+    pub keep_collections: BTreeSet<String>,
+    /// The case reference of the restriction, or empty.
+    pub case_reference: String,
+}
+
 /// A restriction to add.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NewRestriction {
@@ -67,10 +96,14 @@ pub struct NewRestriction {
     pub code: String,
     /// When the restriction expires. `None`: it lasts until it is removed.
     pub end: Option<RestrictionEnd>,
-    /// The restriction's case reference, or empty.
+    /// The restriction's case reference. Empty: an existing restriction keeps its own.
     pub case_reference: String,
     /// If set, the etag that the account must have.
     pub etag: Option<String>,
+    /// Whether the restriction may end earlier than the account's one with this code.
+    pub shorten: bool,
+    /// Whether an existing restriction loses its case reference if `case_reference` is empty.
+    pub clear_case: bool,
 }
 
 /// When a restriction expires.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
     AccountId, Actor, AttributeValue, Caller, CredentialId, CredentialValue, Deletion, IdentifierKind,
-    ItemPlace, KeptSession, LegalHold, Millis, RealmNumber, RequestId,
+    ItemPlace, KeptSession, LegalHold, Millis, RealmNumber, RequestId, Secret,
 };
 
 use crate::{Lifecycle, RestrictionTerms};
@@ -164,11 +164,21 @@ impl Operation {
         }
     }
 
+    /// Like [`Self::transaction`], to change it.
+    pub fn transaction_mut(&mut self) -> Option<&mut Transaction> {
+        match self {
+            Operation::Transact(transaction) => Some(transaction),
+            Operation::RecordLogin(login) => login.session.as_deref_mut(),
+            _ => None,
+        }
+    }
+
     /// The session that stays valid when the operation ends the account's other sessions.
     pub fn kept_session(&self) -> Option<&KeptSession> {
         match self {
             Operation::ReplaceCredential(ReplaceCredential { kept_session, .. })
             | Operation::AddCredential { kept_session, .. }
+            | Operation::ChangeIdentifiers(ChangeIdentifiers { kept_session, .. })
             | Operation::RevokeCredential { kept_session, .. }
             | Operation::Lifecycle(Lifecycle::EndSessions { kept_session }) => kept_session.as_ref(),
             _ => None,
@@ -315,6 +325,8 @@ pub struct ExistingAccountEdit {
     pub etag: Option<String>,
     /// Attributes that a patch removes. They need not exist.
     pub remove_attributes: BTreeSet<String>,
+    /// Whether the item may remove and shorten restrictions.
+    pub lift_restrictions: bool,
 }
 
 /// A new account.
@@ -375,6 +387,8 @@ pub struct RestoredAccountHistory {
     pub legal_holds: Vec<LegalHold>,
     /// The account that this one was merged into. A restored merge cannot be undone.
     pub merged_into: Option<AccountId>,
+    /// When a takeover of the account was last handled. `None`: never.
+    pub secure_time: Option<Millis>,
 }
 
 /// An attribute to set. Its update time is the time of the request.
@@ -467,6 +481,19 @@ pub struct Update {
     pub set_attributes: BTreeMap<String, NewAttribute>,
     /// Attributes to remove. They need not exist.
     pub remove_attributes: BTreeSet<String>,
+    /// The codes of the restrictions that the update may remove or shorten.
+    pub lift_restrictions: BTreeSet<String>,
+}
+
+impl Update {
+    /// Whether only restrictions change. That is allowed while a deletion is pending.
+    pub(crate) fn changes_only_restrictions(&self) -> bool {
+        let texts = [&self.display_name, &self.locale, &self.time_zone];
+        texts.iter().all(|text| text.is_none())
+            && self.labels.is_none()
+            && self.set_attributes.is_empty()
+            && self.remove_attributes.is_empty()
+    }
 }
 
 /// An atomic change of identifiers. No identifier may occur in two changes.
@@ -476,6 +503,8 @@ pub struct ChangeIdentifiers {
     pub etag: Option<String>,
     /// The changes, 1 to 64. A refusal's index is a position in this list.
     pub changes: Vec<IdentifierChange>,
+    /// See [`Operation::kept_session`].
+    pub kept_session: Option<KeptSession>,
 }
 
 /// One change of an account's identifiers.
@@ -549,6 +578,24 @@ pub struct Login {
     pub password: Option<UsedCredential>,
     /// The session to store if the login succeeded. The account must then be active.
     pub session: Option<Box<Transaction>>,
+    /// The first factor, unless `password` is that.
+    pub first_factor: FirstFactor,
+    /// Why the login needs no second factor: `[a-z][a-z0-9_]{0,62}`.
+    pub waiver: Option<String>,
+    /// Whether the login is only history, and lets nobody in.
+    pub is_past: bool,
+}
+
+/// What a request says about the factor before the one that it reports.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum FirstFactor {
+    /// Nothing.
+    #[default]
+    Unknown,
+    /// The token of a [`PendingLogin`](crate::PendingLogin).
+    Pending(Secret<String>),
+    /// The caller has just verified one.
+    Verified,
 }
 
 /// The credential of a login.

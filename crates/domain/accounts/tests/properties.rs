@@ -110,7 +110,7 @@ fn operation() -> impl Strategy<Value = Operation> {
             Operation::Update(Update { etag, display_name: Some(name), ..Update::default() })
         }),
         8 => (changes, etag.clone()).prop_map(|(changes, etag)| {
-            Operation::ChangeIdentifiers(ChangeIdentifiers { etag, changes })
+            Operation::ChangeIdentifiers(ChangeIdentifiers { etag, kept_session: None, changes })
         }),
         2 => etag.clone().prop_map(|etag| Operation::Delete { etag }),
         1 => etag.prop_map(|etag| Operation::Undelete { etag }),
@@ -155,7 +155,7 @@ fn lifecycle_operation() -> impl Strategy<Value = Operation> {
     ];
     let change = prop_oneof![
         4 => (code(), end, case()).prop_map(|(code, end, case_reference)| {
-            Lifecycle::AddRestriction(NewRestriction { code, end, case_reference, etag: None })
+            Lifecycle::AddRestriction(NewRestriction { code, end, case_reference, shorten: true, ..NewRestriction::default() })
         }),
         1 => code().prop_map(|code| Lifecycle::RemoveRestriction { code, etag: None }),
         // The deadline is set when the operation is evaluated.
@@ -164,7 +164,7 @@ fn lifecycle_operation() -> impl Strategy<Value = Operation> {
         2 => case().prop_map(|case_reference| Lifecycle::LiftLegalHold { case_reference }),
         1 => Just(Lifecycle::PurgeNow { etag: None }),
         3 => select(&ACCOUNTS[..]).prop_map(|id| Lifecycle::MergeAccount {
-            merged: AccountId::new(id).unwrap(), key_seed: None,
+            merged: AccountId::new(id).unwrap(), key_seed: None, keep_survivor_values: true, shared_items: None,
         }),
         3 => Just(Lifecycle::UndoMerge),
         2 => Just(Lifecycle::EndMerge { deadline: Millis(0) }),

@@ -152,6 +152,12 @@ impl Restriction {
     pub fn is_in_force(&self, time: Millis) -> bool {
         self.expire_time.is_none_or(|end| end > time)
     }
+
+    /// Whether this restriction has the code of `other`, and lasts at least as long.
+    pub fn covers(&self, other: &Restriction) -> bool {
+        let outlasts = |end| other.expire_time.is_some_and(|other| other <= end);
+        self.code == other.code && self.expire_time.is_none_or(outlasts)
+    }
 }
 
 /// A legal case that requires an account's data to be kept.

@@ -18,6 +18,8 @@ pub const HELD_ITEMS_COLLECTION: &str = "_held";
 /// The collection with copies of taken (read and deleted) items, for retries of the requests that
 /// took them.
 pub const TAKEN_ITEMS_COLLECTION: &str = "_taken";
+/// The collection with the trails of rotated sessions, which lead to their current keys.
+pub const ROTATIONS_COLLECTION: &str = "_rotations";
 
 /// The rules of a collection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +53,12 @@ pub struct Collection {
     /// Additional rules for sessions.
     #[serde(default)]
     pub session_rules: SessionRules,
+    /// Whether the items let someone into their account, as API tokens do. `None`: nobody has said.
+    #[serde(default)]
+    pub tokens: Option<bool>,
+    /// Whether the end of a session is recorded as a login event.
+    #[serde(default)]
+    pub session_events: bool,
 }
 
 /// Additional rules for a collection that the realm owns.
@@ -64,19 +72,32 @@ pub struct OfRealm {
 
 impl Collection {
     /// Whether the collection may hold authentication secrets. Unless an operator overrides it,
-    /// this is true if only the login and operator roles can read the collection, or if it is
-    /// limited to named callers.
+    /// this is true if it has unique keys, if only the login and operator roles can read it, or if
+    /// it is limited to named callers.
     pub fn is_secret(&self) -> bool {
         let is_for_logins = self
             .read_roles
             .iter()
             .all(|role| matches!(role, Role::Login | Role::Operator));
-        self.secret.unwrap_or(is_for_logins || !self.callers.is_empty())
+        self.secret
+            .unwrap_or(self.unique_keys || self.has_tokens() || is_for_logins || !self.callers.is_empty())
     }
 
     /// Whether the items' keys may be bearer tokens: knowing a key may be enough to gain access.
     pub fn may_have_tokens(&self) -> bool {
-        (self.unique_keys || self.of_realm.is_some()) && self.secret != Some(false)
+        self.has_tokens() || ((self.unique_keys || self.of_realm.is_some()) && self.secret != Some(false))
+    }
+
+    /// Whether the collection is declared to hold tokens that are not sessions.
+    pub fn has_tokens(&self) -> bool {
+        self.tokens == Some(true) && !self.sessions
+    }
+
+    /// Whether the items may let someone in, and nobody has said whether they do.
+    pub fn is_undecided(&self) -> bool {
+        self.tokens.is_none()
+            && !self.sessions
+            && (self.unique_keys || self.may_have_tokens() || self.is_secret())
     }
 
     /// The lifetime of an item that is written without an expiry, in milliseconds. `None`: it does
@@ -118,6 +139,8 @@ impl Default for Collection {
             of_realm: None,
             sessions: false,
             session_rules: SessionRules::default(),
+            tokens: None,
+            session_events: false,
         }
     }
 }
@@ -354,8 +377,11 @@ pub struct CollectionCounts {
     pub stamp: Option<SessionStamp>,
     /// The keys of the sessions that logins have created, if [`Collection::tracks_login_sessions`].
     /// Evaluating a request cannot scan rows, so a login picks sessions to evict from this list. A
-    /// session that is missing here is added at its next write.
+    /// session that is missing here is added at its next write, or by a login at the limit.
     pub logins: Vec<String>,
+    /// A lower bound for how many of [`Self::items`] are sessions that no login has created. A
+    /// login needs no scan if these and [`Self::logins`] are all.
+    pub non_logins: u64,
 }
 
 impl CollectionCounts {

@@ -100,6 +100,7 @@ impl RoleCluster {
             request_id: request_id(),
             context: context_with_reason("Bob Lee called"),
             read_mask: None,
+            keep_survivor_values: false,
         };
         self.lifecycle(caller).merge_accounts(request).await.map(drop)
     }

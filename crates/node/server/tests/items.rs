@@ -1,10 +1,15 @@
 //! Items under an account. Calls go to a follower, which forwards the changes.
 
+mod bans;
 mod devices;
 mod keys;
 mod lifecycle;
+mod login_events;
 mod parts;
 mod realm_owned;
+mod rotations;
+mod securing;
+mod session_limits;
 mod sessions;
 mod sign_ups;
 mod takeovers;

@@ -78,6 +78,8 @@ async fn a_restriction_ends_by_itself() {
         context: context_with_reason("asked by the bank"),
         read_mask: None,
         etag: String::new(),
+        shorten: false,
+        clear_case_reference: false,
     };
     let follower = cluster.follower();
     let added = cluster.lifecycle(follower).add_restriction(request.clone()).await;
@@ -105,7 +107,7 @@ async fn a_restriction_ends_by_itself() {
     let history = cluster.changes(2).list_account_changes(history).await;
     let changes = history.unwrap().into_inner().changes;
     assert_eq!(changes.len(), 3);
-    assert_eq!(changes[0].fields, ["restrictions"]);
+    assert_eq!(changes[0].fields, ["restrictions", "restrictions.fraud"]);
     assert_eq!(changes[0].request_id, "", "Holdfast ends it by itself");
     assert_eq!(changes[1].context.as_ref().unwrap().reason, "asked by the bank");
 
@@ -264,6 +266,7 @@ async fn two_accounts_are_merged_and_separated_again() {
         request_id: request_id(),
         context: context_with_reason("one person"),
         read_mask: None,
+        keep_survivor_values: false,
     };
     let itself = cluster.lifecycle(1).merge_accounts(merge(&ann, &ann)).await;
     assert_eq!(reason(&itself.unwrap_err()), "INVALID_FIELD");

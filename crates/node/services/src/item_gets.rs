@@ -6,7 +6,7 @@ use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_storage::engine::EngineError;
 use holdfast_storage::reading::RowExpectation;
 use holdfast_storage::schema::RowView;
-use holdfast_types::{Account, Item, ItemObstacle, Millis, RealmId, Rejection};
+use holdfast_types::{Account, ItemObstacle, Millis, RealmId, Rejection};
 use holdfast_wire::convert::accounts::{state, to_message};
 use holdfast_wire::convert::items::{self as messages, GetItems, LookupItem};
 use holdfast_wire::convert::read_mask::ReadMask;
@@ -17,7 +17,7 @@ use holdfast_wire::v1;
 
 use crate::encoded::Encoded;
 use crate::item_reads::{
-    declared_collection, found_or_error, invalid, read_item, realm_of, require_readable,
+    ReadItem, declared_collection, found_or_error, invalid, read_item, realm_of, require_readable,
 };
 use crate::point_reads::{Found, PointRead, Query, ReadContext, ReadFootprintFn, ReadyResponse};
 
@@ -31,7 +31,7 @@ impl PointRead for v1::GetItemRequest {
 
 impl Query for GetItems {
     type Response = v1::GetItemResponse;
-    type Rows = accounts::Found<Option<Item>>;
+    type Rows = ReadItem;
     const UNCACHED_ROW_HINT: RowExpectation = RowExpectation::Present;
 
     fn scope(&self) -> (RealmId, Freshness) {
@@ -56,7 +56,7 @@ impl Query for GetItems {
         on: &ReadContext<'_>,
         _: ReadFootprintFn<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
-        let (account, item) = found_or_error(rows)?;
+        let (account, item) = found_or_error(rows.visible(&on.fresh))?;
         let item = item.ok_or_else(|| Problem::of_item(ItemObstacle::Absent))?;
         let (name, end) = (
             messages::item_name(&self.realm, &account, &self.keys[0].place),
@@ -128,7 +128,9 @@ impl Query for LookupItem {
     fn read(&self, rows: &RowView, clock: Millis) -> Result<Self::Rows, EngineError> {
         let keyed = accounts::look_up_item(rows, rows.realm(), &self.place, clock)?;
         let account = match (&keyed, &self.mask) {
-            (ItemKeyLookup::Item(id, ..), Some(_)) => rows.account(id)?.map(|row| Box::new(row.value)),
+            (ItemKeyLookup::Item(id, ..) | ItemKeyLookup::Inactive(id, ..), Some(_)) => {
+                rows.account(id)?.map(|row| Box::new(row.value))
+            }
             _ => None,
         };
         Ok((keyed, account))
@@ -140,9 +142,18 @@ impl Query for LookupItem {
         on: &ReadContext<'_>,
         warm: ReadFootprintFn<'_>,
     ) -> Result<Found<Self::Response>, Failure> {
+        // The cache answers all requests alike, so it must have nothing that some may not get.
+        let is_cacheable = self.mask.is_none() && matches!(keyed, ItemKeyLookup::Item(..));
         let (id, account_state, item) = match keyed {
             ItemKeyLookup::Item(id, account_state, item) => (id, account_state, item),
-            ItemKeyLookup::Nothing => return Err(Problem::of_item(ItemObstacle::Absent).into()),
+            ItemKeyLookup::Inactive(id, account_state, item)
+                if self.include_inactive || !on.fresh.hides_inactive_owners() =>
+            {
+                (id, account_state, item)
+            }
+            ItemKeyLookup::Inactive(..) | ItemKeyLookup::Nothing => {
+                return Err(Problem::of_item(ItemObstacle::Absent).into());
+            }
             ItemKeyLookup::Moving => return Err(Rejection::ItemsMoving.into()),
         };
         let (name, end) = (
@@ -161,9 +172,7 @@ impl Query for LookupItem {
             is_session: rules.is_some_and(|rules| rules.sessions),
             ..v1::LookupItemResponse::default()
         };
-        if self.mask.is_none()
-            && let Some(rows) = warm.and_then(|footprint| footprint())
-        {
+        if is_cacheable && let Some(rows) = warm.and_then(|footprint| footprint()) {
             on.calls
                 .shard
                 .lookups

@@ -101,24 +101,38 @@ pub(super) fn declared_collection<'f>(
     Err(invalid(field(), why))
 }
 
+/// The result of [`read_item`].
+pub struct ReadItem {
+    found: Found<Option<Item>>,
+    /// Whether a unique key has led to an account that is banned or deleted.
+    is_inactive: bool,
+}
+
+impl ReadItem {
+    /// What the caller may get.
+    pub(super) fn visible(self, fresh: &FreshRows<'_>) -> Found<Option<Item>> {
+        match self.is_inactive && fresh.hides_inactive_owners() {
+            true => Found::In(AccountId::realm(), None),
+            false => self.found,
+        }
+    }
+}
+
 /// Reads an item. In a collection with unique keys, the account ID `-` means whichever account has
 /// the key.
-pub(super) fn read_item(
-    rows: &RowView,
-    key: &ItemKey,
-    clock: Millis,
-) -> Result<Found<Option<Item>>, EngineError> {
+pub(super) fn read_item(rows: &RowView, key: &ItemKey, clock: Millis) -> Result<ReadItem, EngineError> {
     let rules = || rows.realm().config.collections.get(&key.place.collection);
-    if !key.account.is_realm() || !rules().is_some_and(|rules| rules.unique_keys) {
-        return accounts::find_item(rows, rows.realm(), key, clock);
-    }
-    Ok(
+    let (found, is_inactive) = if key.account.is_realm() && rules().is_some_and(|rules| rules.unique_keys) {
         match accounts::look_up_item(rows, rows.realm(), &key.place, clock)? {
-            ItemKeyLookup::Item(account, _, item) => Found::In(account, Some(item)),
-            ItemKeyLookup::Nothing => Found::In(key.account.clone(), None),
-            ItemKeyLookup::Moving => Found::Moving,
-        },
-    )
+            ItemKeyLookup::Item(account, _, item) => (Found::In(account, Some(item)), false),
+            ItemKeyLookup::Inactive(account, _, item) => (Found::In(account, Some(item)), true),
+            ItemKeyLookup::Nothing => (Found::In(key.account.clone(), None), false),
+            ItemKeyLookup::Moving => (Found::Moving, false),
+        }
+    } else {
+        (accounts::find_item(rows, rows.realm(), key, clock)?, false)
+    };
+    Ok(ReadItem { found, is_inactive })
 }
 
 /// The value found in an account, or the error that explains why its items cannot be read.
@@ -177,7 +191,7 @@ async fn read_batch(
         }
         let found = fresh.read_each(keys, |rows, key| read_item(rows, key, clock));
         for ((found, key), name) in found.await?.into_iter().zip(keys).zip(&mut names) {
-            match found {
+            match found.visible(fresh) {
                 Found::In(owner, Some(item)) => {
                     end = earliest_expiry(end, &item);
                     let shown = if key.account.is_realm() {

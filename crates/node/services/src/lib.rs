@@ -33,6 +33,7 @@ mod leader_reads;
 mod lifecycle;
 mod list;
 mod login_rows;
+mod merges;
 mod mirror;
 mod mutations;
 mod nodes;

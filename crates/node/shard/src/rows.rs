@@ -16,7 +16,7 @@ use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::reading::{self, Reading, RowExpectation};
 use holdfast_storage::schema::RowView;
 use holdfast_storage::schema::account::AccountDecodeLevel;
-use holdfast_types::{Account, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
+use holdfast_types::{Account, Feature, Item, ItemPlace, Millis, Realm, RealmId, SessionStamp, Stamp};
 use holdfast_wire::convert::items;
 use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::{Freshness, ReadMode};
@@ -102,6 +102,12 @@ impl FreshRows<'_> {
     /// The log clock of these rows.
     pub fn log_clock(&self) -> Result<Millis, Failure> {
         Ok(self.shard.machine_state_in(&*self.view)?.stamp.millis())
+    }
+
+    /// Whether unique keys do not lead to banned and deleted accounts. That begins once the
+    /// upgrade is final, because only then does every node honour `include_inactive`.
+    pub fn hides_inactive_owners(&self) -> bool {
+        Feature::HiddenTokens.is_available_at(self.shard.group.state().feature_level)
     }
 
     /// The session stamp of an account.

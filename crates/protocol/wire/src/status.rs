@@ -16,6 +16,7 @@
 mod items;
 mod lifecycle;
 mod mirror;
+mod safeguards;
 mod transport;
 
 use std::collections::{BTreeMap, HashMap};
@@ -106,9 +107,9 @@ impl Problem {
                 Reason::ItemsMoving,
                 "the items of the account are moving because of a merge; try again in a moment",
             ),
-Rejection::ScanOutdated => Problem::new(
+Rejection::ScanOutdated | Rejection::SessionsUntrimmed => Problem::new(
                 Reason::Contention,
-                "other requests kept changing the account's sessions; this request had no effect",
+                "other requests kept changing the account's items; this request had no effect",
             ),
 Rejection::NotTheMirror => mirror::mirror_mismatch_error(),
 Rejection::Differs(fields) => mirror::account_differs_error(fields),
@@ -190,6 +191,13 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
             Refusal::RestrictionNotFound | Refusal::LegalHoldNotFound | Refusal::LegalHold => {
                 lifecycle::refusal_problem(refusal)
             }
+            Refusal::SecondFactorRequired => safeguards::second_factor_required(),
+            Refusal::PendingLoginNotFound => Problem::pending_login_not_found(),
+            Refusal::SessionTokenReused => safeguards::session_token_reused(),
+            Refusal::IdentifierSpellingDiffers => safeguards::identifier_spelling_differs(),
+            Refusal::RestrictionWeakened { code } => safeguards::restriction_weakened(code),
+            Refusal::MergeConflict { field } => safeguards::merge_conflict(field),
+            Refusal::CollectionUndecided { collections } => safeguards::collection_undecided(collections),
             Refusal::RealmMirrored => mirror::realm_mirrored_error(),
             Refusal::IdentifierUnavailable { kind, index } => {
                 identifier_taken_error(operation, *kind, *index)
@@ -390,6 +398,9 @@ fn code_of(reason: Reason) -> Code {
         | Reason::RestrictionNotFound
         | Reason::LegalHoldNotFound
         | Reason::ItemNotFound
+        | Reason::SessionTokenReused
+        | Reason::PendingLoginNotFound
+        | Reason::IdentifierSpellingDiffers
         | Reason::RealmDeleted => Code::NotFound,
         Reason::AccountExists
         | Reason::IdentifierUnavailable
@@ -422,6 +433,10 @@ fn code_of(reason: Reason) -> Code {
         | Reason::RootKeyMissing
         | Reason::SecretsNotLost
         | Reason::ClusterReplaced
+        | Reason::SecondFactorRequired
+        | Reason::RestrictionWeakened
+        | Reason::MergeConflict
+        | Reason::CollectionUndecided
         | Reason::OperatorNeeded => Code::FailedPrecondition,
         Reason::SessionStampMissing | Reason::SessionStampOutdated => Code::FailedPrecondition,
         Reason::EtagMismatch | Reason::Contention | Reason::MembershipChanged => Code::Aborted,
@@ -468,7 +483,10 @@ fn default_retry_delay(reason: Reason) -> Option<Duration> {
 fn forbidden_by_state_message(operation: &Operation, state: AccountState) -> String {
     let way_out = match (operation, state) {
         // A pending deletion can be undone until the purge is due.
-        (Operation::Undelete { .. }, AccountState::PendingDeletion) => {
+        (
+            Operation::Undelete { .. } | Operation::Lifecycle(Lifecycle::Secure(_)),
+            AccountState::PendingDeletion,
+        ) => {
             return "the grace period is over, so this deletion can no longer be undone".to_owned();
         }
         (Operation::Lifecycle(Lifecycle::PurgeNow { .. }), AccountState::Merged) => {
@@ -476,6 +494,9 @@ fn forbidden_by_state_message(operation: &Operation, state: AccountState) -> Str
         }
         (Operation::RecordLogin(_), AccountState::Suspended | AccountState::PendingDeletion) => {
             "; only an active account gets a session, so treat the login as failed"
+        }
+        (Operation::Identifier(_), AccountState::Suspended) => {
+            "; no code works until the restriction `takeover` is removed"
         }
         (_, AccountState::Merged) => "; use the account in `merged_into`, or undo the merge first",
         (_, AccountState::PendingDeletion) if operation.imports() => {
@@ -503,6 +524,10 @@ fn identifier_taken_error(operation: &Operation, kind: IdentifierKind, index: u3
             format!("account.identifiers[{index}]"),
             "belongs to another account; all other fields match the item",
         ),
+        Operation::Lifecycle(Lifecycle::Secure(_)) => problem.violation(
+            format!("owner_identifiers[{index}]"),
+            "is with another account, or in its quarantine; secure the account without it, then move or release it",
+        ),
         _ => problem,
     }
 }
@@ -519,8 +544,8 @@ fn missing_identifier_error(operation: &Operation, index: u32) -> Problem {
             match new.purpose {
                 CodePurpose::Verify => "the account does not have this identifier",
                 CodePurpose::NewIdentifier => "the account does not have the identifier to replace, or that is the new one",
-                CodePurpose::LogIn | CodePurpose::SetPassword => "the account does not have this identifier, or has verified only others",
-                CodePurpose::Return => "the account has verified only other identifiers, or lacks this one and has credentials",
+                CodePurpose::LogIn | CodePurpose::SetPassword => "the account does not have this identifier, or has verified or imported only others",
+                CodePurpose::Return => "the account has verified or imported only other identifiers, or lacks this one and is in use",
             }
             .to_owned(),
         ),
@@ -580,6 +605,7 @@ fn field_over_limit(what: &str, operation: &Operation) -> String {
         (Operation::Lifecycle(Lifecycle::AddRestriction(_)), _) => "code".to_owned(),
         (Operation::Lifecycle(Lifecycle::MergeAccount { .. }), _) => "merged_account".to_owned(),
         (Operation::Lifecycle(Lifecycle::UndoMerge), _) => "name".to_owned(),
+        (Operation::Lifecycle(Lifecycle::Secure(_)), _) => "owner_identifiers".to_owned(),
         (Operation::Lifecycle(_), _) => "case_reference".to_owned(),
         (_, "record_bytes") => "account".to_owned(),
         (_, "credentials") => "credentials".to_owned(),

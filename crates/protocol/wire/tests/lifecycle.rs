@@ -21,6 +21,8 @@ fn restriction(end: Option<End>) -> v1::AddRestrictionRequest {
         context: None,
         read_mask: None,
         etag: String::new(),
+        shorten: false,
+        clear_case_reference: false,
     }
 }
 
@@ -45,6 +47,8 @@ fn a_restriction_ends_at_a_time_or_after_one_or_never() {
             end,
             case_reference: "4711".into(),
             etag: None,
+            shorten: false,
+            clear_case: false,
         });
         assert_eq!(mutation.operation, Operation::Lifecycle(expected));
     }
@@ -79,12 +83,15 @@ fn both_accounts_of_a_merge_are_in_one_realm() {
             request_id: REQUEST_ID.into(),
             context: None,
             read_mask: None,
+            keep_survivor_values: false,
         })
     };
     let merged = AccountId::new("bob").unwrap();
     let expected = Operation::Lifecycle(Lifecycle::MergeAccount {
         merged,
         key_seed: None,
+        keep_survivor_values: false,
+        shared_items: None,
     });
     assert_eq!(merge("realms/default/accounts/bob").unwrap().operation, expected);
     for name in ["realms/other/accounts/bob", "bob", ""] {

@@ -15,8 +15,8 @@ use holdfast_types::{
 
 pub(super) use self::scan::STEP_BYTES_MAX;
 pub use self::scan::{
-    CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, find_session, inventory,
-    next_item_move_step, scan, scan_collections_in_use,
+    CollectionsInUse, KeyRange, ScannedItem, Scope, cleanup_step, compare_items, inventory,
+    next_item_move_step, scan, scan_collections_in_use, visit_collection,
 };
 use super::{Damaged, account, credential, decode_message, encode_message, session, to_array};
 use crate::proto;
@@ -110,6 +110,7 @@ pub fn encode_inventory(inventory: &Inventory) -> Bytes {
             floor: tally.floor,
             claimed: tally.claimed,
             logins: tally.logins.clone(),
+            non_logins: tally.non_logins,
             session_stamp: tally
                 .stamp
                 .map_or(Bytes::new(), |stamp| Bytes::copy_from_slice(&stamp.0)),
@@ -158,6 +159,7 @@ pub fn decode_inventory(record: Bytes) -> Result<Inventory, Damaged> {
             claimed: stored.claimed,
             stamp: stamp.transpose()?.map(SessionStamp),
             logins: stored.logins,
+            non_logins: stored.non_logins,
         };
         collections.insert(name, tally);
     }

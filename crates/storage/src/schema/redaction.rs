@@ -1,7 +1,8 @@
 //! Deletes the free text about erased people from the change log and the audit log: reasons, the
-//! keys of items, and audited requests. Who did what and when stays.
+//! codes of restrictions, the keys of items, and audited requests. Who did what and when stays. Their login events are
+//! deleted whole.
 //!
-//! Both logs are scanned, and each account with such text is looked up. So no list of erased
+//! The logs are scanned, and each account with such text is looked up. So no list of erased
 //! accounts is needed. The scan also finds what was written after a purge or about a merged
 //! account.
 
@@ -10,15 +11,15 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_accounts::{DueAction, Versioned, find_final_survivor};
-use holdfast_machine::{Guard, Mutation, layout};
+use holdfast_accounts::{DueAction, Versioned, find_final_survivor, is_restriction_code_field};
+use holdfast_machine::{EventLog, Guard, Mutation, layout};
 use holdfast_markers::sizes::REDACTION_ROWS_MAX;
 use holdfast_types::{
     AccountId, AccountState, AuditKind, Bucket, Millis, Realm, RealmNumber, RowKind, Stamp,
 };
 
 use super::cursor::Cursor;
-use super::{RowView, SHARD, decode_message, due, encode_message, ledger, realm, row};
+use super::{RowView, SHARD, change, decode_message, due, encode_message, ledger, realm, row};
 use crate::engine::{EngineError, Row, View};
 use crate::proto;
 
@@ -33,18 +34,19 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// A scan of the audit log, and of the changes up to this log index.
+    /// A scan of the audit log, and of the changes and login events up to this log index.
     pub fn through(index: u64) -> Self {
-        let first = layout::change_key(SHARD, 0, 0);
-        let changes = (
-            RowKind::Change,
-            Bound::Included(first),
-            layout::change_key(SHARD, index + 1, 0),
-        );
+        let [changes, logins] = [EventLog::Changes, EventLog::Logins].map(|log| {
+            (
+                RowKind::Change,
+                Bound::Included(log.key(SHARD, 0, 0)),
+                log.key(SHARD, index + 1, 0),
+            )
+        });
         let [first, end] = [RowKind::Audit.prefix(SHARD), RowKind::Audit.prefix_end(SHARD)]
             .map(|key| Bytes::copy_from_slice(&key));
         Progress {
-            ranges: vec![(RowKind::Audit, Bound::Included(first), end), changes],
+            ranges: vec![(RowKind::Audit, Bound::Included(first), end), logins, changes],
         }
     }
 }
@@ -59,6 +61,12 @@ pub fn step(view: &Arc<dyn View>, progress: &mut Progress) -> Result<Option<Muta
     for (count, found) in (1..).zip(rows) {
         let found = found?;
         let redacted = match kind {
+            RowKind::Change if layout::decode_change_key(&found.0).is_none() => {
+                if people.is_login_event_of_erased_account(&found)? {
+                    step.writes.push(row::delete(kind, found.0.clone()));
+                }
+                None
+            }
             RowKind::Change => people.redact_change(&found)?,
             _ => people.redact_audit(&found)?,
         };
@@ -171,6 +179,12 @@ impl Redactor {
         })
     }
 
+    fn is_login_event_of_erased_account(&self, found: &Row) -> Result<bool, EngineError> {
+        let found = change::read_row(found)?;
+        let (rows, account) = (self.realms.get(&found.realm), &found.event.value.account);
+        Ok(!(rows.is_some() && account.is_realm()) && self.is_erased(rows, account.as_str(), false)?)
+    }
+
     /// The redacted record of a change event, or `None` if it needs no redaction.
     fn redact_change(&self, (key, value): &Row) -> Result<Option<Versioned<Bytes>>, EngineError> {
         const KIND: RowKind = RowKind::Change;
@@ -182,8 +196,11 @@ impl Redactor {
             .actor
             .as_mut()
             .map(|actor| std::mem::take(&mut actor.reason));
-        let has_text =
-            !std::mem::take(&mut event.items).is_empty() || reason.is_some_and(|reason| !reason.is_empty());
+        let codes = event
+            .fields
+            .extract_if(.., |field| is_restriction_code_field(field));
+        let has_text = codes.count() + std::mem::take(&mut event.items).len() > 0
+            || reason.is_some_and(|reason| !reason.is_empty());
         let rows = self.realms.get(&RealmNumber(event.realm));
         let is_realms = rows.is_some() && event.account == AccountId::realm().as_str();
         let changes = has_text && !is_realms && self.is_erased(rows, &event.account, false)?;

@@ -1,6 +1,7 @@
 //! `holdfast account history`
 
 use clap::Args;
+use holdfast_accounts::is_restriction_code_field;
 use holdfast_client::v1;
 use holdfast_formats::json::ChangeJson;
 
@@ -105,7 +106,12 @@ fn changed_fields(change: &ChangeJson) -> String {
         )
     };
     match &change.items[..] {
-        [] => change.fields.join(" "),
+        [] => {
+            // The codes of restrictions make the name of their group redundant.
+            let has_codes = change.fields.iter().any(|field| is_restriction_code_field(field));
+            let fields = change.fields.iter().map(String::as_str);
+            Vec::from_iter(fields.filter(|field| !has_codes || *field != "restrictions")).join(" ")
+        }
         items => items.iter().map(item).collect::<Vec<_>>().join(" "),
     }
 }

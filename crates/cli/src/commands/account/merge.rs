@@ -12,6 +12,8 @@ use crate::terminal::exit::Failure;
 /// The survivor takes over all identifiers of the other account, and the credentials, attributes
 /// and restrictions that it lacks. The ID of the other account then resolves to the survivor.
 /// `unmerge` undoes this during the realm's grace period for deletions.
+///
+/// The merge is refused if both accounts have a value for the same attribute or item.
 #[derive(Debug, Args)]
 pub(crate) struct Merge {
     /// ID of the surviving account.
@@ -20,6 +22,9 @@ pub(crate) struct Merge {
     /// ID of the account to merge into it.
     #[arg(value_name = "OTHER")]
     other: String,
+    /// Where both accounts have an attribute or an item, keep the survivor's value.
+    #[arg(long)]
+    keep_survivor_values: bool,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -39,6 +44,7 @@ pub(crate) async fn merge(merge: &Merge, global: &Global) -> Result<(), Failure>
     let request = v1::MergeAccountsRequest {
         name: global.account_name(&merge.survivor),
         merged_account: global.account_name(&merge.other),
+        keep_survivor_values: merge.keep_survivor_values,
         request_id: merge.change.request_id(),
         context: merge.change.why.request_context(),
         read_mask: None,

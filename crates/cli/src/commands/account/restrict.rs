@@ -10,14 +10,13 @@ use holdfast_wire::convert::time;
 use prost_types::Timestamp;
 
 use super::show;
-use crate::commands::reach::NOT_BLOCKED_BY_RESTRICTION_NOTE;
 use crate::terminal::args::{ChangeArgs, Global, duration_with_unit, not_empty};
 use crate::terminal::exit::Failure;
-use crate::terminal::output::Format;
 
 /// Restrict (suspend or ban) an account, temporarily or until the restriction is removed.
 ///
-/// If the account has a restriction with the same code, its end time is replaced.
+/// If the account has a restriction with the same code, that one gets the new end. An account that
+/// waits for its purge can be restricted, too.
 #[derive(Debug, Args)]
 pub(crate) struct Restrict {
     /// ID of the account.
@@ -35,8 +34,10 @@ pub(crate) struct Restrict {
     /// Case that the restriction belongs to. Must not contain personal data.
     #[arg(long = "case", value_name = "REFERENCE", value_parser = not_empty)]
     case_reference: Option<String>,
-    /// Restrict the account only if it has this etag. With an etag, the account may also be pending
-    /// deletion.
+    /// Allow an end that is earlier than that of the account's restriction with this code.
+    #[arg(long)]
+    shorten: bool,
+    /// Restrict the account only if it has this etag.
     #[arg(long)]
     etag: Option<String>,
     #[command(flatten)]
@@ -68,6 +69,8 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         context: restrict.change.why.request_context(),
         read_mask: None,
         etag: restrict.etag.clone().unwrap_or_default(),
+        shorten: restrict.shorten,
+        clear_case_reference: false,
     };
     let response = global
         .client()?
@@ -78,11 +81,7 @@ pub(crate) async fn add_restriction(restrict: &Restrict, global: &Global) -> Res
         "restricted",
         response.account,
         &response.consistency_token,
-    )?;
-    if global.output != Format::Json {
-        note!("{NOT_BLOCKED_BY_RESTRICTION_NOTE}");
-    }
-    Ok(())
+    )
 }
 
 /// Runs `account unrestrict`.

@@ -37,18 +37,14 @@ pub(crate) struct Update {
     /// Remove all labels.
     #[arg(long, conflicts_with = "label")]
     clear_labels: bool,
-    /// Restriction code, which keeps the account from being used. Replaces all existing
-    /// restrictions; to keep them, use --add-restriction. May be repeated.
-    #[arg(long, value_name = "CODE")]
-    restriction: Vec<String>,
     /// Remove all restrictions, so that the account can be used again.
-    #[arg(long, conflicts_with = "restriction")]
+    #[arg(long, conflicts_with = "request_id")]
     clear_restrictions: bool,
     /// Add a restriction and keep the existing ones. May be repeated.
-    #[arg(long, value_name = "CODE", conflicts_with_all = ["restriction", "clear_restrictions", "request_id"])]
+    #[arg(long, visible_alias = "restriction", value_name = "CODE", conflicts_with_all = ["clear_restrictions", "request_id"])]
     add_restriction: Vec<String>,
     /// Remove a restriction and keep the others. May be repeated.
-    #[arg(long, value_name = "CODE", conflicts_with_all = ["restriction", "clear_restrictions", "request_id"])]
+    #[arg(long, value_name = "CODE", conflicts_with_all = ["clear_restrictions", "request_id"])]
     remove_restriction: Vec<String>,
     /// Add or replace an attribute. The value is read as JSON if it is valid JSON, otherwise as
     /// text. May be repeated.
@@ -65,9 +61,9 @@ pub(crate) struct Update {
 }
 
 impl Update {
-    /// Whether `--add-restriction` or `--remove-restriction` was given.
+    /// Whether the command adds or removes restrictions.
     fn edits_restriction_list(&self) -> bool {
-        !self.add_restriction.is_empty() || !self.remove_restriction.is_empty()
+        self.clear_restrictions || !self.add_restriction.is_empty() || !self.remove_restriction.is_empty()
     }
 }
 
@@ -116,6 +112,7 @@ fn changes_nothing(request: &v1::UpdateAccountRequest) -> bool {
 fn change_restrictions(update: &Update, account: &v1::Account, request: &mut v1::UpdateAccountRequest) {
     let had: BTreeSet<&str> = account.restrictions.iter().map(|one| one.code.as_str()).collect();
     let mut codes = had.clone();
+    codes.retain(|_| !update.clear_restrictions);
     for code in &update.remove_restriction {
         if !codes.remove(code.as_str()) {
             note!("the account has no restriction {code}");
@@ -125,6 +122,7 @@ fn change_restrictions(update: &Update, account: &v1::Account, request: &mut v1:
     if codes == had {
         return;
     }
+    request.lift_restrictions = had.difference(&codes).map(|code| (*code).to_owned()).collect();
     let restrictions = codes.into_iter().map(restriction_with_code).collect();
     request.account.get_or_insert_default().restrictions = restrictions;
     let mask = request.update_mask.get_or_insert_default();
@@ -141,8 +139,8 @@ fn restriction_with_code(code: &str) -> v1::Restriction {
     }
 }
 
-/// Converts the error of a request with `--add-restriction` or `--remove-restriction`. Such a
-/// command is idempotent, so the hint suggests a retry if one can help.
+/// Converts the error of a request that adds or removes restrictions. Such a command is
+/// idempotent, so the hint suggests a retry if one can help.
 fn with_retry_hint(error: ClientError, update: &Update) -> Failure {
     let has_changed = error.reason == "ETAG_MISMATCH" && update.etag.is_none();
     let helps = has_changed || error.outcome == Outcome::Unknown;
@@ -173,14 +171,6 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
         paths.push("labels".to_owned());
         account.labels = collect_unique_pairs("label", &update.label)?;
     }
-    if !update.restriction.is_empty() || update.clear_restrictions {
-        paths.push("restrictions".to_owned());
-        account.restrictions = update
-            .restriction
-            .iter()
-            .map(|code| restriction_with_code(code))
-            .collect();
-    }
     let mut set_attributes = std::collections::BTreeMap::new();
     for (name, form) in parse_attributes("set", &update.set)? {
         let attribute = form
@@ -202,5 +192,6 @@ fn build_request(update: &Update, global: &Global) -> Result<v1::UpdateAccountRe
         },
         context: update.change.why.request_context(),
         read_mask: None,
+        lift_restrictions: Vec::new(),
     })
 }

@@ -55,6 +55,9 @@ pub(crate) struct Lookup {
     collection: String,
     /// The item's key.
     key: String,
+    /// Also find the item if its account is banned or waits for its purge.
+    #[arg(long)]
+    include_inactive: bool,
     #[command(flatten)]
     freshness: Freshness,
 }
@@ -66,6 +69,7 @@ impl Lookup {
             collection: self.collection.clone(),
             key: self.key.clone(),
             read_mask: None,
+            include_inactive: self.include_inactive,
             consistency: self.freshness.consistency()?,
         };
         let response = global

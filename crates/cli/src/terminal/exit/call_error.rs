@@ -51,6 +51,12 @@ impl From<ClientError> for Failure {
                          `--request-id {id}`"
                 )
             }),
+            _ if error.reason == "RESTRICTION_WEAKENED" => Some(
+                "`holdfast account restrict --shorten` shortens a restriction, and `unrestrict` removes it".to_owned(),
+            ),
+            _ if error.reason == "MERGE_CONFLICT" => Some(
+                "combine the two values first, or add --keep-survivor-values".to_owned(),
+            ),
             _ if error.is_about_certificate() => Some(
                 "`holdfast cert create-client NAME` creates a certificate; name it with --tls-cert and --tls-key"
                     .to_owned(),

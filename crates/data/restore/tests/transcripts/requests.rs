@@ -165,6 +165,8 @@ fn lifecycle_operation(command: &str, words: &[&str]) -> Option<Operation> {
             end: option(words, "for").map(|time| RestrictionEnd::After(parse_duration(time))),
             case_reference: String::new(),
             etag: None,
+            shorten: true,
+            clear_case: false,
         }),
         "unrestrict" => Lifecycle::RemoveRestriction {
             code: words[0].into(),
@@ -179,6 +181,8 @@ fn lifecycle_operation(command: &str, words: &[&str]) -> Option<Operation> {
         "merge" => Lifecycle::MergeAccount {
             merged: AccountId::new(words[0]).unwrap(),
             key_seed: None,
+            keep_survivor_values: true,
+            shared_items: None,
         },
         "unmerge" => Lifecycle::UndoMerge,
         _ => return None,
@@ -203,6 +207,7 @@ fn identifier_operation(command: &str, words: &[&str]) -> Option<Operation> {
     };
     Some(Operation::ChangeIdentifiers(ChangeIdentifiers {
         etag: None,
+        kept_session: None,
         changes: vec![change],
     }))
 }

@@ -11,12 +11,17 @@ use std::collections::BTreeMap;
 use holdfast_types::Millis;
 
 use super::DigestInput;
-use crate::{Lifecycle, NewRestriction, Privacy, RestoredAccountHistory, RestrictionEnd, RestrictionTerms};
+use crate::{
+    Lifecycle, NewRestriction, Privacy, RestoredAccountHistory, RestrictionEnd, RestrictionTerms, Takeover,
+};
 
 const RESTRICTION_TERMS_TAG: u8 = 0xfe;
 const RESTRICTION_ACTORS_TAG: u8 = 0xfd;
 const LEGAL_HOLDS_TAG: u8 = 0xfc;
 const MERGED_INTO_TAG: u8 = 0xfb;
+pub(super) const LIFTING_TAG: u8 = 0xe7;
+const SURVIVOR_VALUES_TAG: u8 = 0xe6;
+const SECURE_TIME_TAG: u8 = 0xe1;
 
 impl DigestInput {
     pub(super) fn put_lifecycle_change(&mut self, change: &Lifecycle) {
@@ -27,7 +32,14 @@ impl DigestInput {
                 end,
                 case_reference,
                 etag,
+                shorten,
+                clear_case,
             }) => {
+                if *shorten || *clear_case {
+                    self.put_tag(LIFTING_TAG);
+                    self.put_flag(*shorten);
+                    self.put_flag(*clear_case);
+                }
                 self.put_optional_etag(etag.as_deref());
                 self.put_tag(1);
                 self.put_text(code);
@@ -64,16 +76,40 @@ impl DigestInput {
                 self.put_tag(6);
                 self.put_option(etag.as_deref(), Self::put_text);
             }
-            Lifecycle::MergeAccount { merged, .. } => {
+            Lifecycle::MergeAccount {
+                merged,
+                keep_survivor_values,
+                ..
+            } => {
+                if *keep_survivor_values {
+                    self.put_tag(SURVIVOR_VALUES_TAG);
+                }
                 self.put_tag(7);
                 self.put_text(merged.as_str());
             }
+            Lifecycle::Secure(takeover) => self.put_takeover(takeover),
             Lifecycle::UndoMerge => self.put_tag(8),
             Lifecycle::EndMerge { deadline } => {
                 self.put_tag(9);
                 self.put_number(deadline.0);
             }
         }
+    }
+
+    fn put_takeover(&mut self, takeover: &Takeover) {
+        let Takeover {
+            since,
+            owner_identifiers,
+            empty_collections,
+            keep_collections,
+            case_reference,
+        } = takeover;
+        self.put_tag(21);
+        self.put_number(since.0);
+        self.put_list(owner_identifiers, Self::put_identifier_ref);
+        self.put_list(empty_collections, |hash, name| hash.put_text(name));
+        self.put_list(keep_collections, |hash, name| hash.put_text(name));
+        self.put_text(case_reference);
     }
 
     pub(super) fn put_privacy_change(&mut self, change: &Privacy) {
@@ -120,6 +156,10 @@ impl DigestInput {
             self.put_tag(MERGED_INTO_TAG);
             self.put_text(survivor.as_str());
         }
+        if let Some(time) = past.secure_time {
+            self.put_tag(SECURE_TIME_TAG);
+            self.put_number(time.0);
+        }
     }
 }
 
@@ -142,12 +182,22 @@ pub(super) mod tests {
                 code: code.into(),
                 end,
                 case_reference: case.into(),
-                etag: None,
+                ..NewRestriction::default()
             })
         };
-        let merge = |merged| Lifecycle::MergeAccount {
+        let merge = |merged, keep_survivor_values| Lifecycle::MergeAccount {
             merged: id(merged),
             key_seed: None,
+            keep_survivor_values,
+            shared_items: None,
+        };
+        let change = |shorten, clear_case| {
+            Lifecycle::AddRestriction(NewRestriction {
+                code: "fraud".into(),
+                shorten,
+                clear_case,
+                ..NewRestriction::default()
+            })
         };
         let changes = [
             add("fraud", None, ""),
@@ -174,10 +224,22 @@ pub(super) mod tests {
             Lifecycle::PurgeNow {
                 etag: Some("1".into()),
             },
-            merge("bob"),
-            merge("cid"),
+            change(true, false),
+            change(false, true),
+            merge("bob", false),
+            merge("bob", true),
+            merge("cid", false),
             Lifecycle::UndoMerge,
             Lifecycle::EndMerge { deadline: Millis(1) },
+            Lifecycle::Secure(Takeover::default()),
+            Lifecycle::Secure(Takeover {
+                empty_collections: ["keys".into()].into(),
+                ..Takeover::default()
+            }),
+            Lifecycle::Secure(Takeover {
+                keep_collections: ["keys".into()].into(),
+                ..Takeover::default()
+            }),
         ];
         changes.into_iter().map(Operation::Lifecycle).collect()
     }
@@ -222,6 +284,11 @@ pub(super) mod tests {
             Operation::Update(Update {
                 restrictions: Some(codes()),
                 restriction_terms: terms(None, "7"),
+                ..Update::default()
+            }),
+            Operation::Update(Update {
+                restrictions: Some(codes()),
+                lift_restrictions: codes(),
                 ..Update::default()
             }),
             restore(RestoredAccountHistory::default()),

@@ -105,6 +105,12 @@ impl<V: View> PlanDraft<'_, V> {
         losses.any(|loss| loss.before.id == *owner && loss.lost.contains(&claim))
     }
 
+    /// The other accounts that the request changes, before and after, but without their new
+    /// identifiers.
+    pub(crate) fn other_accounts(&self) -> impl Iterator<Item = (&Account, &Account)> + Clone {
+        self.losses.iter().map(|loss| (&loss.before, &loss.rest))
+    }
+
     /// Removes the other accounts that the request changes from the draft, and returns them in the
     /// order of their first change.
     pub(crate) fn take_other_account_changes(&mut self) -> Vec<OtherAccountChange> {

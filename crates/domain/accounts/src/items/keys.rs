@@ -9,12 +9,12 @@
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
-    AccountId, AccountState, CanonicalIdentifier, IdentifierKind, Item, ItemPlace, Millis, Realm,
+    Account, AccountId, AccountState, CanonicalIdentifier, IdentifierKind, Item, ItemPlace, Millis, Realm,
 };
 
 use crate::draft::{OpResult, PlanDraft};
 use crate::normalize::NORMALIZER_VERSION;
-use crate::{Claim, ClaimState, ItemKey, Row, RowKey, View, kind};
+use crate::{Claim, ClaimState, ItemKey, LOCKED_OUT, Row, RowKey, View, kind};
 
 /// The identifier under which an item's unique key is claimed (reserved for one account). Like a
 /// passkey's claim, it is an external identifier without an issuer. It contains a slash, so the two
@@ -38,17 +38,23 @@ pub fn placeholder_account_for_key(realm: &Realm, place: &ItemPlace) -> AccountI
 
 /// The result of looking up a unique key.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "a box would cost each check an allocation"
-)]
 pub enum ItemKeyLookup {
     /// The owner's id, the owner's state, and the item.
     Item(AccountId, AccountState, Item),
+    /// The same, for an owner that is banned or waits for its purge. Only a request that asks for
+    /// such items may get it.
+    Inactive(AccountId, AccountState, Item),
     /// No account has the key, or its item is hidden because its account was merged.
     Nothing,
     /// The owner's items are being moved by a merge or its undo.
     Moving,
+}
+
+/// Whether the account is banned or deleted, so that its unique keys do not lead to it. A lockout
+/// does not count, because any stranger can cause one.
+pub(crate) fn is_inactive(account: &Account) -> bool {
+    let is_banned = account.restrictions.iter().any(|one| one.code != LOCKED_OUT);
+    (is_banned || account.deletion.is_some()) && !planted!("token-outlives-ban")
 }
 
 /// Finds an item by its unique key. It reads the claim, and then three rows that do not depend on
@@ -74,7 +80,10 @@ pub fn look_up_item<V: View>(
     };
     inventory.end_sessions(realm, Some(&account));
     Ok(if super::is_listed(&inventory, place, &item, log_clock) {
-        ItemKeyLookup::Item(key.account, account.state(), item)
+        match is_inactive(&account) {
+            true => ItemKeyLookup::Inactive(key.account, account.state(), item),
+            false => ItemKeyLookup::Item(key.account, account.state(), item),
+        }
     } else if inventory.moving.is_some() && inventory.has(&place.collection, &item, log_clock) {
         ItemKeyLookup::Moving
     } else {

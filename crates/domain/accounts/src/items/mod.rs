@@ -16,11 +16,13 @@
 //! Every write of an item goes through `working_set`. It keeps the counts, the copies for legal
 //! holds, the claims on unique keys and the events, so no operation can forget them.
 
+mod conflicts;
 mod deadlines;
 mod expiries;
 mod keys;
 mod lifecycle;
 mod logins;
+mod rotations;
 mod sessions;
 mod taken;
 mod working_set;
@@ -28,14 +30,18 @@ mod working_set;
 use holdfast_markers::planted;
 use holdfast_types::{
     AccountId, AccountState, HELD_ITEMS_COLLECTION, Inventory, Item, ItemPlace, ItemTransfer, Millis,
-    OnMerge, Realm, RealmConfig, Refusal,
+    OnMerge, ROTATIONS_COLLECTION, Realm, RealmConfig, Refusal,
 };
 
+pub use self::conflicts::SharedItems;
+pub(crate) use self::conflicts::refuse_item_conflicts;
+pub(crate) use self::keys::is_inactive;
 pub use self::keys::{ItemKeyLookup, look_up_item, placeholder_account_for_key, unique_key_claim};
 pub(crate) use self::lifecycle::{
-    delete_items_of_merged_account, delete_tokens_of_merged_accounts, merge_items, unmerge_items,
+    delete_items_of_merged_account, empty_collection, merge_items, unmerge_items,
     update_items_on_account_change,
 };
+pub use self::logins::{EvictionRank, SessionSurvey};
 pub use self::sessions::end_stale_sessions;
 pub(crate) use self::sessions::{keep_requested_session_valid, require_session};
 pub use self::taken::read_taken_items;
@@ -168,8 +174,12 @@ pub fn needs_cleanup(
 
 /// The merge policy of a collection. Items of an undeclared collection move, so that none is lost.
 fn merge_policy_of(config: &RealmConfig, collection: &str) -> OnMerge {
-    let rules = config.collections.get(collection);
-    rules.map_or(OnMerge::Move, |rules| rules.on_merge)
+    match config.collections.get(collection) {
+        Some(rules) => rules.on_merge,
+        // A merge deletes the sessions that these trails lead to.
+        None if collection == ROTATIONS_COLLECTION => OnMerge::Delete,
+        None => OnMerge::Move,
+    }
 }
 
 /// The size of an item, as it counts towards a realm's storage usage.

@@ -33,11 +33,12 @@ pub(crate) fn import<'a, V: View>(
         ImportMode::Mirror | ImportMode::Compare => {
             unreachable!("these modes have an operation of their own")
         }
+        ImportMode::Patch if found.state() == AccountState::PendingDeletion && only_restricts(new, edit) => {}
         ImportMode::Upsert | ImportMode::Patch => super::require_changeable(&found)?,
     }
     super::check_etag::<V>(found.revision, edit.etag.as_deref())?;
     if mode == ImportMode::Patch {
-        return patch_existing_account(draft, new, &edit.remove_attributes, identifiers, found);
+        return patch_existing_account(draft, new, edit, identifiers, found);
     }
     super::imported_credentials::update_imported_credentials(draft, &new.credentials)?;
     let now = draft.ctx.now;
@@ -63,4 +64,14 @@ pub(crate) fn import<'a, V: View>(
         ..found.clone()
     };
     Ok(AccountEffect::new(ChangeKind::Updated, Some(found), after))
+}
+
+/// Whether a patch has nothing but restrictions. Those can change while a deletion is pending.
+fn only_restricts(new: &NewAccount, edit: &ExistingAccountEdit) -> bool {
+    let restrictions = NewAccount {
+        restrictions: new.restrictions.clone(),
+        restriction_terms: new.restriction_terms.clone(),
+        ..NewAccount::default()
+    };
+    !new.restrictions.is_empty() && *new == restrictions && edit.remove_attributes.is_empty()
 }

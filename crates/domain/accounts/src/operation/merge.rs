@@ -2,7 +2,8 @@
 //!
 //! The survivor gets all identifiers of the other account, and those of its credentials, attributes
 //! and restrictions that the survivor lacks. The rest of the other account is stored beside the
-//! survivor until the merge is final.
+//! survivor until the merge is final. If both have a value for one attribute or item, the request
+//! must say that the survivor's stays.
 //!
 //! If the merge is undone, everything that moved goes back in its current state, unless the
 //! survivor has lost it. The survivor's legal holds then apply to both accounts, and so do the
@@ -10,9 +11,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use holdfast_markers::reached;
+use holdfast_markers::{planted, reached};
 use holdfast_types::{
-    Account, AccountId, AccountState, Credential, FieldViolation, Identifier, LoginActivity, Merge,
+    Account, AccountId, AccountState, Credential, Feature, FieldViolation, Identifier, LoginActivity, Merge,
     MergeObstacle, Millis, Refusal, Rejection, Restriction, Secret,
 };
 
@@ -21,7 +22,9 @@ use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::{CREDENTIALS_MAX, RESTRICTIONS_MAX, UNDOABLE_MERGES_MAX};
 use crate::secrets::is_retired;
-use crate::{ChangeKind, DueAction, DueKey, MovedByMerge, Remains, Row, RowKey, View, items, kind};
+use crate::{
+    ChangeKind, DueAction, DueKey, MovedByMerge, Remains, Row, RowKey, SharedItems, View, items, kind,
+};
 
 /// If the survivor has a legal hold when the merge becomes final, the undo data is kept. The hold
 /// is checked again after this many milliseconds.
@@ -31,6 +34,8 @@ pub(super) fn merge<V: View>(
     draft: &mut PlanDraft<'_, V>,
     merged: &AccountId,
     key_seed: Option<&Secret<[u8; 32]>>,
+    keep_survivor_values: bool,
+    shared_items: Option<&SharedItems>,
 ) -> OpResult<AccountEffect, V> {
     draft.check.finish()?;
     let merged = draft.stored_spelling_of_id(merged)?;
@@ -43,6 +48,11 @@ pub(super) fn merge<V: View>(
     let other = read_account_to_merge(draft, &merged)?;
     let mut all_remains = draft.read_or_default::<kind::Remains>(&survivor.id)?;
     check_count_limit(UNDOABLE_MERGES_MAX, "merges", all_remains.len() + 1)?;
+    if !keep_survivor_values && draft.has_feature(Feature::MergeConflicts) && !planted!("merge-drops-values")
+    {
+        refuse_attribute_conflicts(&other, &survivor)?;
+        items::refuse_item_conflicts(draft, [&other.id, &survivor.id], shared_items)?;
+    }
     items::merge_items(draft, &other.id, &survivor.id)?;
     consent::merge_consents(draft, &other.id, &survivor.id, key_seed)?;
     let mut after = survivor.clone();
@@ -102,6 +112,22 @@ fn read_account_to_merge<V: View>(draft: &mut PlanDraft<'_, V>, id: &AccountId) 
         return forbidden(MergeObstacle::HasMerges);
     }
     Ok(account)
+}
+
+/// Refuses a merge that would drop the value of one of the other account's attributes.
+fn refuse_attribute_conflicts(other: &Account, survivor: &Account) -> Result<(), Refusal> {
+    for (name, attribute) in &other.attributes {
+        if survivor
+            .attributes
+            .get(name)
+            .is_some_and(|own| own.value != attribute.value)
+        {
+            reached!("merge.attribute-conflict");
+            let field = format!("attributes.{name}");
+            return Err(Refusal::MergeConflict { field });
+        }
+    }
+    Ok(())
 }
 
 /// Moves to the survivor those credentials that do not conflict with its own.
@@ -258,15 +284,21 @@ fn split_merged_account(
     let Remains {
         mut account, moved, ..
     } = remains;
+    // A takeover that was handled during the merge was that of both accounts.
+    account.secure_time = account
+        .secure_time
+        .max(survivor.secure_time.filter(|time| *time >= merge_time));
     let had = std::mem::take(&mut account.identifiers);
     for then in had {
         let claim = then.canonical.claim_bytes();
         let own = &mut survivor.identifiers;
         if let Some(at) = own.iter().position(|one| one.canonical.claim_bytes() == claim) {
-            account.identifiers.push(Identifier {
-                primary: then.primary,
-                ..own.remove(at)
-            });
+            let mut back = own.remove(at);
+            back.primary = then.primary;
+            if !crate::side_effects::grants_more_access(&then, &back) {
+                back.set_gain_time(then.gain_time());
+            }
+            account.identifiers.push(back);
         }
     }
     for name in moved.attributes {

@@ -3,7 +3,7 @@
 //!
 //! The account loses only the attributes that the item names for removal. Texts, attributes and
 //! labels of the item replace those of the account or are added. Identifiers and restrictions of
-//! the item are only added, and no restriction becomes shorter.
+//! the item are only added, and no restriction becomes shorter unless the import allows that.
 //!
 //! Some programs import the same table every day. So an item that only repeats what the account has
 //! does not change the account, not even its times.
@@ -17,13 +17,13 @@ use crate::check::IdentifierToAdd;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::identifiers::IdentifierList;
 use crate::limits::{LABELS_MAX, RESTRICTIONS_MAX};
-use crate::{ChangeKind, NewAccount, View};
+use crate::{ChangeKind, ExistingAccountEdit, NewAccount, View};
 
 /// Patches the existing account `found`. `identifiers` are the import item's identifiers.
 pub(super) fn patch_existing_account<V: View>(
     draft: &mut PlanDraft<'_, V>,
     item: &NewAccount,
-    remove_attributes: &BTreeSet<String>,
+    edit: &ExistingAccountEdit,
     identifiers: Vec<IdentifierToAdd<'_>>,
     found: Account,
 ) -> OpResult<AccountEffect, V> {
@@ -49,7 +49,7 @@ pub(super) fn patch_existing_account<V: View>(
     }
     after
         .attributes
-        .retain(|name, _| !remove_attributes.contains(name));
+        .retain(|name, _| !edit.remove_attributes.contains(name));
     after.labels.extend(item.labels.clone());
     check_count_limit(LABELS_MAX, "labels", after.labels.len())?;
     let had = found.restrictions.iter().map(|restriction| &restriction.code);
@@ -57,7 +57,7 @@ pub(super) fn patch_existing_account<V: View>(
     check_count_limit(RESTRICTIONS_MAX, "restrictions", codes.len())?;
     after.restrictions =
         super::build_restrictions(draft, &codes, &item.restriction_terms, &found.restrictions);
-    for had in &found.restrictions {
+    for had in found.restrictions.iter().filter(|_| !edit.lift_restrictions) {
         let mut stands = after.restrictions.iter_mut();
         if let Some(new) = stands.find(|new| new.code == had.code) {
             new.expire_time = had.expire_time.and(had.expire_time.max(new.expire_time));

@@ -2,6 +2,9 @@
 //!
 //! An account has one deadline for all its restrictions: the earliest end. When it passes, Holdfast
 //! sends EndRestrictions, which removes all restrictions that have ended.
+//!
+//! Restrictions can change while a deletion is pending, so that a banned person cannot escape by
+//! deleting the account and returning.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{Account, Millis, Refusal, Restriction};
@@ -22,20 +25,29 @@ pub(super) fn restrict_account<V: View>(
         .filter(|_| !planted!("etag-of-restriction-ignored"));
     let before = read_account_to_restrict(draft, etag)?;
     let now = draft.ctx.now;
+    let mut restriction = Restriction {
+        code: new.code.clone(),
+        create_time: now,
+        expire_time: new.end.map(|end| match end {
+            RestrictionEnd::At(time) => time,
+            RestrictionEnd::After(ms) => now.plus(ms),
+        }),
+        actor: draft.request.actor.actor.clone(),
+        case_reference: new.case_reference.clone(),
+    };
+    if let Some(old) = before.restrictions.iter().find(|old| old.code == new.code) {
+        inherit_from(old, &mut restriction);
+        if new.clear_case {
+            restriction.case_reference.clone_from(&new.case_reference);
+        }
+        // Undoing a merge takes back the restrictions that it brought, unless they have changed.
+        // This one is now the survivor's own, too.
+        if restriction == *old && was_brought_by_merge(draft, old)? {
+            restriction.create_time = now.max(old.create_time.plus(1));
+        }
+    }
     let mut after = before.clone();
-    upsert_restriction(
-        &mut after,
-        Restriction {
-            code: new.code.clone(),
-            create_time: now,
-            expire_time: new.end.map(|end| match end {
-                RestrictionEnd::At(time) => time,
-                RestrictionEnd::After(ms) => now.plus(ms),
-            }),
-            actor: draft.request.actor.actor.clone(),
-            case_reference: new.case_reference.clone(),
-        },
-    );
+    set_restriction(&mut after, restriction);
     super::check_count_limit(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
@@ -56,19 +68,24 @@ pub(super) fn remove_restriction<V: View>(
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
-/// Reads the account to restrict. An account that is pending deletion is accepted if the caller
-/// sends the etag, and so knows of the deletion. The caller can then restrict the account before
-/// undeleting it, so that it is never active in between.
-fn read_account_to_restrict<V: View>(
+/// Reads the account whose restrictions change. Its deletion may be pending.
+pub(super) fn read_account_to_restrict<V: View>(
     draft: &mut PlanDraft<'_, V>,
     etag: Option<&str>,
 ) -> OpResult<Account, V> {
-    if etag.is_none() {
+    if etag.is_none() && planted!("deleted-account-cannot-be-banned") {
         return super::read_account_to_change(draft, None);
     }
     let account = super::read_existing_account(draft)?;
     super::check_etag::<V>(account.revision, etag)?;
     Ok(account)
+}
+
+fn was_brought_by_merge<V: View>(draft: &mut PlanDraft<'_, V>, old: &Restriction) -> OpResult<bool, V> {
+    let merges = draft.read_or_default::<kind::Remains>(&draft.request.account)?;
+    Ok(merges
+        .iter()
+        .any(|merge| merge.moved.restrictions.contains(&old.code)))
 }
 
 pub(super) fn remove_expired_restrictions<V: View>(
@@ -95,35 +112,37 @@ pub(super) fn remove_expired_restrictions<V: View>(
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
 }
 
-/// Adds a restriction. If the account already has a restriction with this code, replaces its terms
-/// and keeps its creation time.
-fn upsert_restriction(account: &mut Account, new: Restriction) {
-    let restrictions = &mut account.restrictions;
-    match restrictions.iter_mut().find(|old| old.code == new.code) {
-        Some(old) => {
-            *old = Restriction {
-                create_time: old.create_time,
-                ..new
-            }
-        }
-        None => {
-            restrictions.push(new);
-            restrictions.sort_by(|one, other| one.code.cmp(&other.code));
+/// A changed restriction keeps its creation time, and its case and actor unless it has new ones.
+fn inherit_from(old: &Restriction, new: &mut Restriction) {
+    new.create_time = old.create_time;
+    for (new, old) in [
+        (&mut new.actor, &old.actor),
+        (&mut new.case_reference, &old.case_reference),
+    ] {
+        if new.is_empty() {
+            new.clone_from(old);
         }
     }
+}
+
+/// Adds a restriction, in place of the one with its code.
+fn set_restriction(account: &mut Account, new: Restriction) {
+    let restrictions = &mut account.restrictions;
+    restrictions.retain(|old| old.code != new.code);
+    restrictions.push(new);
+    restrictions.sort_by(|one, other| one.code.cmp(&other.code));
 }
 
 /// Adds a restriction, unless the account has one with this code that lasts at least as long.
 /// Returns whether it did. It never shortens a restriction: only a request for that specific
 /// restriction may.
-pub(super) fn add_or_extend_restriction(account: &mut Account, new: Restriction) -> bool {
-    // A restriction without an expiry outlasts all others.
-    let end = |one: &Restriction| one.expire_time.unwrap_or(Millis(u64::MAX));
-    let mut stands = account.restrictions.iter();
-    let is_covered = stands.any(|old| old.code == new.code && end(old) >= end(&new));
-    if is_covered && !planted!("restriction-shortened") {
-        return false;
+pub(super) fn add_or_extend_restriction(account: &mut Account, mut new: Restriction) -> bool {
+    if let Some(old) = account.restrictions.iter().find(|old| old.code == new.code) {
+        if old.covers(&new) && !planted!("restriction-shortened") {
+            return false;
+        }
+        inherit_from(old, &mut new);
     }
-    upsert_restriction(account, new);
+    set_restriction(account, new);
     true
 }

@@ -10,12 +10,14 @@ mod sessions;
 mod steps;
 
 use holdfast_markers::{planted, reached};
-use holdfast_types::{Account, AccountId, AccountState, FieldViolation, ItemObstacle, Refusal, Rejection};
+use holdfast_types::{
+    Account, AccountId, AccountState, Feature, FieldViolation, ItemObstacle, Refusal, Rejection,
+};
 
 use self::steps::TransactionProgress;
 use crate::draft::{AccountEffect, OpResult, OperationError, PlanDraft};
 use crate::evaluate::check_account_limits;
-use crate::items::require_usable_account;
+use crate::items::{is_inactive, require_usable_account};
 use crate::{
     AccountPartResult, ChangeKind, ItemAction, ItemCondition, ItemKey, ItemStep, Transaction, View,
     record_bytes,
@@ -57,9 +59,9 @@ pub(crate) fn transact<'a, V: View>(
     // Limits are checked after all steps, so that a transaction may add one item and delete
     // another.
     for_each_part(&parties, |party| {
-        Ok(party
+        party
             .steps()
-            .try_for_each(|(_, step, key)| steps::check_collection_item_limit(draft, step, key))?)
+            .try_for_each(|(_, step, key)| steps::check_collection_item_limit(draft, step, key))
     })?;
     if !transaction.parts.is_empty() {
         reached!("items.transaction-with-parts");
@@ -86,7 +88,10 @@ pub(crate) fn transact<'a, V: View>(
     let effect = if let Some((party, new)) = creation {
         super::create(draft, new).map_err(|stop| party.add_part_to_refusal(stop))?
     } else if transaction.changes_account() {
-        let before = super::read_account_to_change(draft, None)?;
+        let before = match transaction.stores_only_restrictions() {
+            true => super::read_existing_account(draft)?,
+            false => super::read_account_to_change(draft, None)?,
+        };
         let mut after = before.clone();
         let mut kind = ChangeKind::Updated;
         if let Some(update) = &transaction.update {
@@ -102,6 +107,7 @@ pub(crate) fn transact<'a, V: View>(
     };
     Ok(AccountEffect {
         items: Some(progress.done),
+        refusal: progress.refusal,
         ..effect
     })
 }
@@ -142,13 +148,19 @@ fn find_item_owner<V: View>(draft: &mut PlanDraft<'_, V>, step: &ItemStep) -> Op
     }
     if let Some(owner) = draft.unique_key_owner(&step.place)? {
         draft.require_no_item_move(&owner)?;
-        let is_visible = !draft.inventory(&owner).is_set_aside
+        let is_barred = draft.load_account_inventory(&owner)?.is_some_and(is_inactive)
+            && draft.has_feature(Feature::HiddenTokens);
+        let is_visible = !is_barred
+            && !draft.inventory(&owner).is_set_aside
             && draft.live_item(&ItemKey::new(&owner, &step.place))?.is_some();
-        // A delete also applies to an item that is currently hidden, because undoing a merge or
-        // setting the log clock back would make it visible again.
+        // A delete also applies to an item that is currently hidden, because lifting a ban,
+        // undoing a merge or setting the log clock back would make it visible again.
         if is_visible || step.action == ItemAction::Delete {
             return Ok(owner);
         }
+    }
+    if let Some(owner) = sessions::owner_of_reused_key(draft, step)? {
+        return Ok(owner);
     }
     let (index, obstacle) = (0, ItemObstacle::Absent);
     Err(Refusal::Item { index, obstacle }.into())
@@ -252,6 +264,7 @@ impl<'t> AccountPart<'t> {
         if state == AccountState::PendingDeletion
             && !transaction.steps.iter().any(is_restored)
             && transaction.adds_data()
+            && !transaction.stores_only_restrictions()
         {
             super::require_changeable(standing)?;
         }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use holdfast_types::{AccountId, ItemPlace, ItemValue, Millis, SessionId, SessionStamp, Stamp};
 
 use super::{ChangeIdentifiers, NewAccount, Update};
-use crate::ExpiryKey;
+use crate::{EvictionRank, ExpiryKey};
 
 /// Changes of accounts and their items that take effect together. A call about a single item is a
 /// transaction with one step.
@@ -28,6 +28,9 @@ pub struct Transaction {
     pub by_key: bool,
     /// The per-account parts of a multi-account transaction. The other fields are empty then.
     pub parts: Vec<Part>,
+    /// Whether the leader has run [`SessionAction::Trim`] for the collections that get new sessions.
+    /// Only then does their limit refuse the request.
+    pub is_trimmed: bool,
 }
 
 /// The part of a multi-account transaction that applies to one account.
@@ -43,6 +46,15 @@ impl Transaction {
     /// Whether the account itself changes.
     pub fn changes_account(&self) -> bool {
         self.update.is_some() || self.identifiers.is_some() || self.create.is_some()
+    }
+
+    /// Whether the transaction stores nothing but its account's restrictions.
+    pub(crate) fn stores_only_restrictions(&self) -> bool {
+        self.update
+            .as_deref()
+            .is_some_and(Update::changes_only_restrictions)
+            && self.identifiers.is_none()
+            && !self.steps.iter().any(ItemStep::writes)
     }
 
     /// Whether one of the transaction's parts creates an account.
@@ -70,7 +82,7 @@ impl Transaction {
 pub struct ItemStep {
     /// The step's field path in the request message.
     pub path: StepPath,
-    /// The item. The key is empty for [`ItemAction::Clear`] and [`SessionAction::End`].
+    /// The item. The key is empty if the action is about the whole collection.
     pub place: ItemPlace,
     /// What must be true of the item.
     pub condition: ItemCondition,
@@ -184,6 +196,8 @@ pub enum ItemAction {
         stamp: Option<SessionStamp>,
         /// Whether to treat the session as created by a login, although the request is not a login.
         is_login: bool,
+        /// Why the new session needs no second factor.
+        waiver: Option<String>,
     },
     /// Updates an existing item. Omitted fields are unchanged.
     Update {
@@ -220,6 +234,8 @@ pub enum SessionAction {
     Rotate {
         /// The new key.
         key: String,
+        /// The session's key before its first rotation, as the token says. `None`: the step's key.
+        first_key: Option<String>,
         /// The new value. `None`: unchanged.
         value: Option<ItemValue>,
     },
@@ -230,8 +246,14 @@ pub enum SessionAction {
         id: Option<SessionId>,
         /// The key under which the leader's scan found the session.
         key: Option<String>,
-        /// The revision of the account's inventory when the leader scanned for the session.
-        revision: u64,
+    },
+    /// Removes those of these sessions that have ended or must be evicted, and lists the others as
+    /// candidates for eviction. The leader finds them with a scan.
+    Trim {
+        /// The sessions' keys.
+        keys: Vec<String>,
+        /// The last of the sessions that exceed the limit. One that was used since then stays.
+        evict_through: Option<EvictionRank>,
     },
 }
 
@@ -243,7 +265,10 @@ impl ItemAction {
         match self {
             Self::Keep | Self::Take | Self::Update { .. } | Self::Add { .. } => true,
             Self::Session(SessionAction::Slide(_) | SessionAction::Rotate { .. }) => true,
-            Self::Put { .. } | Self::Delete | Self::Clear | Self::Session(SessionAction::End { .. }) => false,
+            Self::Put { .. }
+            | Self::Delete
+            | Self::Clear
+            | Self::Session(SessionAction::End { .. } | SessionAction::Trim { .. }) => false,
         }
     }
 
@@ -259,7 +284,9 @@ impl ItemAction {
             | Self::Take
             | Self::Add { .. }
             | Self::Clear
-            | Self::Session(SessionAction::Rotate { .. } | SessionAction::End { .. }) => true,
+            | Self::Session(
+                SessionAction::Rotate { .. } | SessionAction::End { .. } | SessionAction::Trim { .. },
+            ) => true,
         }
     }
 }

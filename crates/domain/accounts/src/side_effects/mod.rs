@@ -10,7 +10,9 @@ mod codes;
 mod deadlines;
 mod erasures;
 mod holds;
+mod origins;
 mod passkeys;
+mod restrictions;
 mod sessions;
 mod usage;
 
@@ -18,13 +20,15 @@ use holdfast_types::{
     Account, AccountId, AccountState, Credential, CredentialValue, LoginActivity, Secret, UsageOwner,
 };
 
-use crate::draft::{AccountEffect, OpResult, PlanDraft};
+use crate::draft::{AccountEffect, CredentialChange, OpResult, PlanDraft};
 use crate::operation::LOCKED_OUT;
 use crate::secrets::credential_secrets;
 use crate::size::restriction_and_verification_bytes;
 use crate::{ChangeKind, RequiredRight, Row, RowKey, View, items, kind, usage_of};
 
 pub(crate) use codes::{invalidate_codes, store_codes};
+pub(crate) use origins::grants_more_access;
+pub(crate) use restrictions::refuse_unnamed_liftings;
 
 /// Adds the side effects of the credentials that an operation has written.
 pub(crate) fn add_credential_effects<V: View>(
@@ -50,6 +54,7 @@ pub(crate) fn add_credential_effects<V: View>(
             draft.add_required_right(RequiredRight::LetIn);
         }
         sessions::end_sessions_on_credential_change(draft, change);
+        forget_guesses_at_lost_factors(draft, change)?;
         let is_new = effect.before.is_none() || (is_undo && change.account == effect.after.id);
         let old = find_password(&change.before);
         let is_rehash = |new: &Credential| change.before.iter().any(|old| new.is_rehash_of(old));
@@ -73,6 +78,10 @@ pub(crate) fn add_account_effects<V: View>(
     after: &mut Account,
 ) -> OpResult<(), V> {
     sessions::update_sessions_ended_time(draft, kind, before, after);
+    origins::record_identifier_origins(draft, kind, before, after);
+    after.secure_time = after
+        .secure_time
+        .max(before.and_then(|before| before.secure_time));
     deadlines::update_deadline_rows(draft, before, after);
     holds::preserve_held_revisions(draft, before, after);
     erasures::add_ledger_entries(draft, before, after)?;
@@ -85,8 +94,13 @@ pub(crate) fn add_account_effects<V: View>(
     };
     draft.protective_bytes += restriction_and_verification_bytes(after).cast_signed()
         - restriction_and_verification_bytes(before).cast_signed();
+    draft.note_account_change(kind, before, after)?;
     items::update_items_on_account_change(draft, before, after)?;
     codes::invalidate_codes_on_account_change(draft, before, after)?;
+    if before.sessions_ended_ms != after.sessions_ended_ms {
+        crate::ways_in::end_with_sessions(draft, &after.id)?;
+    }
+    codes::record_stamp_of_redemption(draft, after)?;
     let is_locked = |account: &Account| account.restrictions.iter().any(|one| one.code == LOCKED_OUT);
     if is_locked(before) && !is_locked(after) {
         reset_login_failures(draft, &after.id)?;
@@ -101,8 +115,27 @@ fn find_password(credentials: &[Credential]) -> Option<&Secret<String>> {
     })
 }
 
+/// Resets the count of failed second factors once none is left that could have been guessed at.
+fn forget_guesses_at_lost_factors<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    change: &CredentialChange,
+) -> OpResult<(), V> {
+    let is_factor = |one: &Credential| !matches!(one.value, CredentialValue::PasswordHash(_));
+    if !change.before.iter().any(is_factor) || change.after.iter().any(is_factor) {
+        return Ok(());
+    }
+    let mut activity = draft.read_with_pending_writes::<kind::Activity>(&change.account)?;
+    if std::mem::take(&mut activity.second_factor_failures) > 0 {
+        draft.put(RowKey::Activity(change.account.clone()), Row::Activity(activity));
+    }
+    Ok(())
+}
+
 /// Resets the count of failed logins. Otherwise one typing error could lock the account again.
-fn reset_login_failures<V: View>(draft: &mut PlanDraft<'_, V>, account: &AccountId) -> OpResult<(), V> {
+pub(crate) fn reset_login_failures<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    account: &AccountId,
+) -> OpResult<(), V> {
     let activity = draft.read_with_pending_writes::<kind::Activity>(account)?;
     if activity.failures > 0 {
         let activity = LoginActivity {

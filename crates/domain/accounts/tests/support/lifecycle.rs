@@ -1,11 +1,14 @@
 //! The commands about restrictions, legal holds, immediate purges and merges.
 //!
 //! ```text
-//! restrict ann fraud for=2h case=4711 actor=clerk | restrict ann fraud until=+1d | unrestrict ann
-//! fraud end-restrictions ann                 (Holdfast sends this when the first end is due) hold
-//! ann case=4711 | lift ann case=4711 purge-now ann reason="asked in writing" merge ann bob (ann
-//! takes over bob) | unmerge bob end-merge bob                        (Holdfast sends this when the
-//! merge becomes final) ```
+//! end-sessions ann | secure ann since=2h owner=email=ann@example.com case=4711
+//! restrict ann fraud for=2h case=4711 actor=clerk | restrict ann fraud until=+1d shorten
+//! restrict ann fraud clear-case | unrestrict ann fraud
+//! end-restrictions ann (Holdfast sends this when the first end is due)
+//! hold ann case=4711 | lift ann case=4711 | purge-now ann reason="asked in writing"
+//! merge ann bob (ann takes over bob) | merge ann bob keep-values | unmerge bob
+//! end-merge bob (Holdfast sends this when the merge becomes final)
+//! ```
 
 use holdfast_accounts::*;
 use holdfast_types::*;
@@ -37,6 +40,8 @@ impl ScriptRunner {
                     end: lasts.or(until),
                     case_reference,
                     etag: None,
+                    shorten: content.contains(&"shorten"),
+                    clear_case: content.contains(&"clear-case"),
                 })
             }
             "unrestrict" => Lifecycle::RemoveRestriction {
@@ -46,12 +51,24 @@ impl ScriptRunner {
             "end-restrictions" => Lifecycle::EndRestrictions {
                 deadline: self.deadline(account, DueAction::EndRestrictions),
             },
+            "end-sessions" => Lifecycle::EndSessions { kept_session: None },
+            "secure" => {
+                let owners = content.iter().filter_map(|word| word.strip_prefix("owner="));
+                Lifecycle::Secure(Takeover {
+                    since: self.wall.minus(parse_duration(&option("since").unwrap())),
+                    owner_identifiers: owners.map(super::parse_reference).collect(),
+                    case_reference,
+                    ..Takeover::default()
+                })
+            }
             "hold" => Lifecycle::PlaceLegalHold { case_reference },
             "lift" => Lifecycle::LiftLegalHold { case_reference },
             "purge-now" => Lifecycle::PurgeNow { etag: etag.clone() },
             "merge" => Lifecycle::MergeAccount {
                 merged: AccountId::new(content[0]).unwrap(),
                 key_seed: None,
+                keep_survivor_values: content.contains(&"keep-values"),
+                shared_items: None,
             },
             "unmerge" => Lifecycle::UndoMerge,
             "end-merge" => Lifecycle::EndMerge {

@@ -3,10 +3,10 @@
 //! ```text
 //! create ann email=ann@example.com email!=a@example.com name="Ann Lee" label.tier=gold attr.age=7
 //! create ann restrict=fraud
-//! update ann name=Ann locale=de-CH set.age=8 unset.age restrict= etag=1
+//! update ann name=Ann locale=de-CH set.age=8 unset.age restrict= lift=fraud etag=1
 //! change ann add:email=a@b.ch remove:phone=+41446681800 replace:email=old@b.ch>new@b.ch
 //! change ann move:email=b@b.ch<bob
-//! delete ann | undelete ann | purge ann | import upsert ann email=…
+//! delete ann | undelete ann | purge ann | import upsert ann email=… lift
 //! restore skip ann email=… created=-300d deleted=-2d purge=+28d
 //! restore create ann deleted=-40d purged=-10d | restore create bob merged=ann
 //! race: create ann email=x@y.ch / create bob email=x@y.ch (both evaluated before one is applied)
@@ -450,8 +450,11 @@ impl ScriptRunner {
                     Some("patch") => ImportMode::Patch,
                     _ => ImportMode::Create,
                 },
+                edit: ExistingAccountEdit {
+                    lift_restrictions: content.extract_if(.., |word| *word == "lift").count() > 0,
+                    ..ExistingAccountEdit::default()
+                },
                 account: credentials::imported_account(&content, request_id),
-                edit: Default::default(),
             },
             "restore" => {
                 let past = self.take_history_args(&mut content);
@@ -464,7 +467,11 @@ impl ScriptRunner {
             "update" => Operation::Update(parse_update(&content, etag)),
             "change" => {
                 let changes = content.iter().map(|word| parse_change(word)).collect();
-                Operation::ChangeIdentifiers(ChangeIdentifiers { etag, changes })
+                Operation::ChangeIdentifiers(ChangeIdentifiers {
+                    etag,
+                    kept_session: None,
+                    changes,
+                })
             }
             "delete" => Operation::Delete { etag },
             "undelete" => Operation::Undelete { etag },
@@ -578,6 +585,7 @@ fn describe_rejection(rejection: &Rejection) -> Vec<String> {
         }
         Rejection::EtagMismatch { current } => vec![format!("rejected: etag is {current}")],
         Rejection::NotTheMirror | Rejection::Differs(_) => vec![format!("rejected: {rejection:?}")],
+        Rejection::SessionsUntrimmed => vec!["rejected: the sessions need a trim".into()],
         Rejection::ScanOutdated => vec!["rejected: the scan is outdated".into()],
         Rejection::ItemsMoving => vec!["rejected: items are moving".into()],
         Rejection::RequestIdReused => vec!["rejected: request id reused".into()],
@@ -649,6 +657,7 @@ fn parse_update(words: &[&str], etag: Option<String>) -> Update {
                 "locale" => update.locale = Some(value.into()),
                 "zone" => update.time_zone = Some(value.into()),
                 "restrict" => update.restrictions = Some(parse_codes(value)),
+                "lift" => update.lift_restrictions = parse_codes(value),
                 other => panic!("unknown field {other}"),
             },
         }

@@ -1,22 +1,29 @@
 //! A change of an account as clients see it, in a stream or in the account's history.
 
-use holdfast_accounts::{ChangeEvent, ChangeKind};
+use holdfast_accounts::{ChangeEvent, ChangeKind, is_restriction_code_field};
 use holdfast_storage::schema::change::ChangeRow;
 use holdfast_types::{Account, AccountState, Millis, RealmId};
 use holdfast_wire::convert::changes;
 use holdfast_wire::v1;
 
 /// Converts a change for a response. `account` is the account as it is now. It is needed only if
-/// the change has a reason or items.
+/// the change has a reason, items or codes of restrictions.
 pub fn to_message(realm: &RealmId, change: ChangeRow, account: Option<&Account>) -> v1::AccountChange {
-    let time = change.event.stamp.millis();
+    let (stamp, sequence) = (change.event.stamp, change.sequence);
+    let time = stamp.millis();
     let mut change = change.event.value;
     if !change.account.is_realm() && !account.is_some_and(|account| may_show_reason(account, &change, time)) {
         change.actor.reason.clear();
-        // Like the reason, the keys of changed items may contain personal data.
+        // Like the reason, the keys of items and the codes of restrictions may be personal data.
+        change.fields.retain(|field| !is_restriction_code_field(field));
         change.items.clear();
     }
-    changes::to_message(realm, time, change)
+    let mut message = changes::to_message(realm, time, change);
+    if let Some(login) = &mut message.login {
+        // Unlike a log index, a stamp is not used again after a restore.
+        login.event_id = format!("{:016x}-{sequence}", stamp.0);
+    }
+    message
 }
 
 /// Whether clients may still read the reason of this change.

@@ -143,6 +143,7 @@ async fn a_passkey_keeps_its_whole_record_and_leads_to_its_account() {
         request_id: request_id(),
         context: None,
         read_mask: None,
+        keep_survivor_values: false,
     };
     cluster.lifecycle(1).merge_accounts(merge).await.unwrap();
     let record = find_by_passkey(&cluster, "key").await.unwrap();

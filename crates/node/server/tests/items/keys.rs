@@ -104,14 +104,15 @@ async fn the_retry_of_a_take_by_key_leaves_the_next_owner_alone() {
     assert_eq!(api.fails("TakeItem", early.clone()).await, NOT_FOUND);
     api.put(ANN, "keys/k", 1).await;
     assert_eq!(api.fails("TakeItem", early).await, NOT_FOUND);
-    api.ok("DeleteAccount", json!({ "name": ANN })).await;
+    api.ok("AddRestriction", json!({ "name": ANN, "code": "login_failures" }))
+        .await;
     let found = api
         .ok(
             "LookupItem",
             json!({ "parent": REALM, "collection": "keys", "key": "k" }),
         )
         .await;
-    assert_eq!(found["accountState"], "ACCOUNT_STATE_PENDING_DELETION");
+    assert_eq!(found["accountState"], "ACCOUNT_STATE_SUSPENDED");
     for value in [2, 3] {
         let taken = api.ok("TakeItem", take.clone()).await;
         for field in ["item", "accountId", "accountState"] {

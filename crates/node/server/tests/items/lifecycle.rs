@@ -22,8 +22,8 @@ impl Api {
     }
 
     pub(super) async fn merge_bob_into_ann(&self) {
-        self.ok("MergeAccounts", json!({ "name": ANN, "mergedAccount": BOB }))
-            .await;
+        let merge = json!({ "name": ANN, "mergedAccount": BOB, "keepSurvivorValues": true });
+        self.ok("MergeAccounts", merge).await;
     }
 }
 

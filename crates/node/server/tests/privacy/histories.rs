@@ -197,6 +197,8 @@ impl History {
                 7 | 8 if who < 4 => Operation::Lifecycle(Lifecycle::MergeAccount {
                     merged: AccountId::new(PEOPLE[other]).unwrap(),
                     key_seed: None,
+                    keep_survivor_values: true,
+                    shared_items: None,
                 }),
                 _ => Operation::Lifecycle(Lifecycle::UndoMerge),
             };

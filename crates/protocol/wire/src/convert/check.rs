@@ -159,6 +159,26 @@ pub fn optional_etag(etag: String) -> Option<String> {
     (!etag.is_empty()).then_some(etag)
 }
 
+/// Reads the condition of a request that has an etag, and a resource with the etag in `field`. A
+/// caller who sends back what it has read expects that the change is based on it.
+pub(super) fn read_either_etag(
+    check: &mut Check,
+    of_request: String,
+    field: &str,
+    of_resource: &str,
+) -> Option<String> {
+    if of_request.is_empty() {
+        return optional_etag(of_resource.to_owned());
+    }
+    if !of_resource.is_empty() && of_resource != of_request {
+        check.wrong(
+            field,
+            "differs from the etag of the request; send only the one that the change is based on",
+        );
+    }
+    Some(of_request)
+}
+
 /// Makes a caller's text safe to include in a path or a description: short, and without control
 /// characters.
 pub fn sanitize_for_error(text: &str) -> String {

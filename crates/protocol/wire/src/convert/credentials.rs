@@ -16,7 +16,7 @@ use holdfast_types::{
 
 pub use self::logins::{BeginLogin, begin_login, complete_login, record_login};
 use super::accounts::{self, account_name, identifier_to_message, state};
-use super::check::{Check, optional_etag};
+use super::check::{Check, optional_etag, read_either_etag};
 use super::lifecycle::restriction_to_message;
 use super::mutations::{WriteRequest, build_request};
 use super::read_mask::{ReadMask, read_mask};
@@ -74,7 +74,8 @@ pub fn replace_credential(message: v1::ReplaceCredentialRequest) -> Result<Write
     let name = check.account_name("name", &message.name);
     let id = read_credential_id(&mut check, "credential_id", &message.credential_id);
     let credential = check.required("credential", message.credential);
-    let etag = optional_etag(message.etag);
+    let own_etag = credential.as_ref().map_or("", |one| &one.etag);
+    let etag = read_either_etag(&mut check, message.etag, "credential.etag", own_etag);
     let kept_session = read_kept_session(&mut check, message.kept_session);
     let same_password = message.same_password;
     let value = credential.as_ref().and_then(|one| one.value.as_ref());

@@ -36,6 +36,8 @@ pub struct ImportOptions {
     pub restore: bool,
     /// For the mode `MIRROR`: the generation number that the realm's mirror setting must have.
     pub mirror_generation: Option<u64>,
+    /// Whether items may remove and shorten restrictions.
+    pub lift_restrictions: bool,
 }
 
 /// Reads the first message of an import.
@@ -56,6 +58,9 @@ pub fn options(message: v1::ImportOptions) -> Result<ImportOptions, Rejection> {
             "requires the mode CREATE or SKIP, because an existing account has its own history",
         );
     }
+    if message.lift_restrictions && !matches!(mode, None | Some(ImportMode::Upsert | ImportMode::Patch)) {
+        check.wrong("options.lift_restrictions", "requires the mode UPSERT or PATCH");
+    }
     let mirror_generation = (mode == Some(ImportMode::Mirror)).then_some(message.mirror_generation);
     if mirror_generation == Some(0) {
         check.wrong(
@@ -72,6 +77,7 @@ pub fn options(message: v1::ImportOptions) -> Result<ImportOptions, Rejection> {
             actor,
             restore: message.restore,
             mirror_generation,
+            lift_restrictions: message.lift_restrictions,
         })
     })();
     check.finish(options)
@@ -234,6 +240,7 @@ fn read_operation(
         edit: ExistingAccountEdit {
             etag: optional_etag(item.etag),
             remove_attributes: item.remove_attributes.into_iter().collect(),
+            lift_restrictions: options.lift_restrictions,
         },
         account: read_account_with_secrets(check, account, beside),
     })

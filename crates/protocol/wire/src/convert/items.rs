@@ -198,6 +198,8 @@ pub struct LookupItem {
     pub freshness: Freshness,
     /// The account fields to return. `None` if the response omits the account.
     pub mask: Option<ReadMask>,
+    /// Whether the item is found even if its account is banned or deleted.
+    pub include_inactive: bool,
 }
 
 /// Parses and validates a LookupItem request.
@@ -213,6 +215,7 @@ pub fn lookup_item(message: &v1::LookupItemRequest) -> Result<LookupItem, Reject
         .clone()
         .map(|mask| read_mask(&mut check, Some(mask)));
     check.finish(realm.map(|realm| LookupItem {
+        include_inactive: message.include_inactive,
         mask,
         realm,
         place,

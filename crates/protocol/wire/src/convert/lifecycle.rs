@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use holdfast_accounts::{Lifecycle, NewRestriction, Operation, RestrictionEnd, RestrictionTerms};
+use holdfast_accounts::{Lifecycle, NewRestriction, Operation, RestrictionEnd, RestrictionTerms, Takeover};
 use holdfast_types::{AccountId, LegalHold, Merge, RealmId, Rejection, Restriction};
 
-use super::accounts::read_required_time;
+use super::accounts::{read_identifier_ref, read_required_time};
 use super::check::{Check, optional_etag};
 use super::mutations::{WriteRequest, build_request_with_read_mask};
 use super::reads::{Freshness, read_freshness};
@@ -35,6 +35,8 @@ pub fn add_restriction(message: v1::AddRestrictionRequest) -> Result<WriteReques
             end,
             case_reference: message.case_reference,
             etag: optional_etag(message.etag),
+            shorten: message.shorten,
+            clear_case: message.clear_case_reference,
         })
     });
     build_request_with_read_mask(
@@ -154,6 +156,29 @@ pub fn session_reach_to_message(reach: holdfast_types::SessionStampScope) -> v1:
     }
 }
 
+/// Parses and validates a SecureAccount request.
+pub fn secure_account(message: v1::SecureAccountRequest) -> Result<WriteRequest, Rejection> {
+    let mut check = Check::new();
+    let name = check.account_name("name", &message.name);
+    let since = read_required_time(&mut check, "since_time", message.since_time);
+    let owners = message.owner_identifiers.into_iter().enumerate();
+    let owner_identifiers = owners
+        .filter_map(|(at, one)| read_identifier_ref(&mut check, &format!("owner_identifiers[{at}]"), one))
+        .collect();
+    let request_id = check.request_id("request_id", &message.request_id);
+    let actor = check.actor(message.context);
+    let change = since.map(|since| {
+        Operation::Lifecycle(Lifecycle::Secure(Takeover {
+            since,
+            owner_identifiers,
+            empty_collections: message.empty_collections.into_iter().collect(),
+            keep_collections: message.keep_collections.into_iter().collect(),
+            case_reference: message.case_reference,
+        }))
+    });
+    build_request_with_read_mask(check, name, request_id, actor, change, message.read_mask)
+}
+
 /// Parses and validates a MergeAccounts request.
 pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest, Rejection> {
     const MERGED_ACCOUNT_FIELD: &str = "merged_account";
@@ -171,6 +196,8 @@ pub fn merge_accounts(message: v1::MergeAccountsRequest) -> Result<WriteRequest,
         Operation::Lifecycle(Lifecycle::MergeAccount {
             merged,
             key_seed: None,
+            keep_survivor_values: message.keep_survivor_values,
+            shared_items: None,
         })
     });
     build_request_with_read_mask(check, name, request_id, actor, change, message.read_mask)

@@ -14,7 +14,7 @@ use prost_types::FieldMask;
 use super::accounts::{
     read_identifier_ref, read_new_account, read_new_attributes, read_new_identifier, read_restriction_codes,
 };
-use super::check::{Check, optional_etag, sanitize_for_error};
+use super::check::{Check, optional_etag, read_either_etag, sanitize_for_error};
 use super::lifecycle::read_restriction_terms;
 use super::read_mask::{ReadMask, read_mask};
 use super::update_mask::read_update_paths;
@@ -118,7 +118,8 @@ pub fn update_account(message: v1::UpdateAccountRequest) -> Result<WriteRequest,
     let account = check.required("account", message.account).unwrap_or_default();
     let name = check.account_name("account.name", &account.name);
     let update = Update {
-        etag: optional_etag(message.etag),
+        etag: read_either_etag(&mut check, message.etag, "account.etag", &account.etag),
+        lift_restrictions: message.lift_restrictions.into_iter().collect(),
         ..read_account_update(
             &mut check,
             &account,
@@ -227,11 +228,13 @@ pub fn change_identifiers(message: v1::ChangeIdentifiersRequest) -> Result<Write
     let name = check.account_name("name", &message.name);
     let realm = name.as_ref().map(|(realm, _)| realm);
     let changes = read_identifier_changes(&mut check, "changes", realm, message.changes);
+    let kept_session = super::credentials::read_kept_session(&mut check, message.kept_session);
     let request_id = check.request_id("request_id", &message.request_id);
     let actor = check.actor(message.context);
     let operation = changes.map(|changes| {
         Operation::ChangeIdentifiers(ChangeIdentifiers {
             etag: optional_etag(message.etag),
+            kept_session,
             changes,
         })
     });

@@ -4,12 +4,10 @@ use std::collections::BTreeSet;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
-use holdfast_accounts::{ItemCleanupStep, ItemKey, View as _, item_bytes, kind, needs_cleanup};
+use holdfast_accounts::{ItemCleanupStep, ItemKey, SharedItems, View as _, item_bytes, kind, needs_cleanup};
 use holdfast_keys::Keyring;
 use holdfast_markers::sizes::ITEMS_PER_BACKGROUND_STEP_MAX;
-use holdfast_types::{
-    AccountId, Inventory, Item, ItemPlace, ItemTransfer, Millis, Realm, RowKind, SessionId,
-};
+use holdfast_types::{AccountId, Inventory, Item, ItemPlace, ItemTransfer, Millis, Realm, RowKind};
 
 use super::{FAMILY, KIND, SUFFIX, decode, decode_inventory, decode_key, inventory_key, key};
 use crate::engine::{Direction, EngineError, View};
@@ -159,15 +157,16 @@ fn decode_scanned_item(
     })
 }
 
-/// Runs one step of the search for the session `id` in `collection`, whose item key is ignored.
-/// `Break` has the session's key, or `None` if there is no such session. `Continue` has the
-/// position after which the next step begins.
-pub fn find_session(
+/// Runs one step of a scan of `collection`, whose item key is ignored. It passes each row's key and
+/// item to `visit`, until that breaks. Returns the position after which the next step begins, unless
+/// this was the last.
+pub fn visit_collection(
     view: &dyn View,
     (keys, realm): (&Keyring, &Realm),
-    (collection, id): (&ItemKey, SessionId),
+    collection: &ItemKey,
     after: Option<Bytes>,
-) -> Result<ControlFlow<Option<String>, Bytes>, EngineError> {
+    mut visit: impl FnMut(ItemPlace, &Item) -> ControlFlow<()>,
+) -> Result<Option<Bytes>, EngineError> {
     let scope = Scope::Keys(
         &collection.account,
         &collection.place.collection,
@@ -177,15 +176,46 @@ pub fn find_session(
     for (count, row) in (1..).zip(scan(view, keys, realm, scope, after)) {
         let ScannedItem { position, item } = row?;
         let Some((key, item)) = item else { continue };
-        if item.session.is_some_and(|session| session.id == id) {
-            return Ok(ControlFlow::Break(Some(key.place.key)));
-        }
         read_bytes += item_bytes(&key.place, &item);
+        if visit(key.place, &item).is_break() {
+            break;
+        }
         if count >= ITEMS_PER_BACKGROUND_STEP_MAX || read_bytes >= SCAN_BYTES_MAX {
-            return Ok(ControlFlow::Continue(position));
+            return Ok(Some(position));
         }
     }
-    Ok(ControlFlow::Break(None))
+    Ok(None)
+}
+
+/// Runs one step of the comparison of two accounts' items in `collection`. It scans the items of
+/// the first account, and reads each key in the second. Returns the position after which the next
+/// step begins, unless this was the last.
+pub fn compare_items(
+    (rows, keys): (&RowView, &Keyring),
+    [(scanned, of_scanned), (other, of_other)]: [&(AccountId, Inventory); 2],
+    collection: &str,
+    after: Option<Bytes>,
+    shared: &mut SharedItems,
+) -> Result<Option<Bytes>, EngineError> {
+    let scope = Scope::Keys(scanned, collection, KeyRange::default());
+    let mut read_bytes = 0;
+    for (count, row) in (1..).zip(scan(rows.stored(), keys, rows.realm(), scope, after)) {
+        let ScannedItem { position, item } = row?;
+        let Some((key, item)) = item else { continue };
+        read_bytes += item_bytes(&key.place, &item);
+        if !of_scanned.has_deleted(collection, &item)
+            && let Some(twin) = rows.get::<kind::Item>(&ItemKey::new(other, &key.place))?
+        {
+            read_bytes += item_bytes(&key.place, &twin.value);
+            if !of_other.has_deleted(collection, &twin.value) {
+                shared.compare(collection, [&item, &twin.value]);
+            }
+        }
+        if count >= ITEMS_PER_BACKGROUND_STEP_MAX || read_bytes >= SCAN_BYTES_MAX {
+            return Ok(Some(position));
+        }
+    }
+    Ok(None)
 }
 
 /// The collections in which accounts have items.

@@ -309,13 +309,14 @@ impl LongLifeContext<'_> {
             change!(self, undo_merge, UndoMergeRequest { name: second }).is_some()
         } else {
             change!(
-                self,
-                merge_accounts,
-                MergeAccountsRequest {
-                    name: first,
-                    merged_account: second
-                }
-            )
+                            self,
+                            merge_accounts,
+                            MergeAccountsRequest {
+                                name: first,
+                                merged_account: second
+                            keep_survivor_values: true,
+            }
+                        )
             .is_some()
         };
         Ok(is_done.then_some(Effect::Merged(!person.is_merged)))

@@ -74,6 +74,8 @@ impl Mutation {
                 context,
                 read_mask: None,
                 etag: etag(if_etag),
+                shorten: false,
+                clear_case_reference: false,
             }),
             LifecycleChange::Unrestrict => Message::Unrestrict(v1::RemoveRestrictionRequest {
                 name,

@@ -303,6 +303,7 @@ impl LoginClient {
             request_id: self.request_id(),
             context: None,
             read_mask: None,
+            keep_survivor_values: true,
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await;

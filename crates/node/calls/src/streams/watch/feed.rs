@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use holdfast_accounts::{ChangeEvent, ChangeKind, Versioned, clear_obsolete_undo_time};
+use holdfast_accounts::{
+    ChangeEvent, ChangeKind, Versioned, clear_obsolete_undo_time, is_restriction_code_field,
+};
 use holdfast_markers::planted;
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::legal_holds::HoldRedactor;
@@ -11,7 +13,7 @@ use holdfast_node_shard::{SHARD, Shard, realms};
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::RowView;
-use holdfast_storage::schema::change::{ChangeLog, ChangeRow};
+use holdfast_storage::schema::change::ChangeRow;
 use holdfast_types::{
     Account, AccountId, AccountState, Caller, Millis, Realm, SnapshotDelivery, Stamp, StreamPosition,
 };
@@ -21,6 +23,7 @@ use holdfast_wire::convert::{accounts, time};
 use holdfast_wire::v1;
 use prost::Message;
 
+use super::logs::StreamLogs;
 use crate::streams::changes::to_message;
 use crate::streams::secrets::SecretReader;
 
@@ -67,11 +70,11 @@ impl Feed {
     /// Reads the next changes or snapshot accounts from this view, which includes all log entries
     /// up to `applied`.
     pub(super) fn read_step(&mut self, view: &Arc<dyn View>, applied: u64) -> Result<FeedState, EngineError> {
-        let log = ChangeLog::open(&**view, SHARD, applied)?;
-        if self.position.index < log.kept().start {
+        let logs = StreamLogs::open(&**view, applied, &self.filter)?;
+        if logs.have_lost(self.position.index) {
             return Ok(FeedState::Expired);
         }
-        if !self.read_changes(&log, view)? {
+        if !self.read_changes(&logs, view)? {
             return Ok(FeedState::Behind);
         }
         if self.position.accounts.is_complete() {
@@ -82,9 +85,8 @@ impl Feed {
     }
 
     /// Reads the next changes. Returns whether these were the last ones.
-    fn read_changes(&mut self, log: &ChangeLog<'_>, view: &Arc<dyn View>) -> Result<bool, EngineError> {
-        let next = log.changes_from(self.position.index, self.position.sequence);
-        let found = next.take(ROWS_PER_STEP).collect::<Result<Vec<_>, _>>()?;
+    fn read_changes(&mut self, logs: &StreamLogs<'_>, view: &Arc<dyn View>) -> Result<bool, EngineError> {
+        let (log, found) = (&logs.changes, logs.next(&self.position, ROWS_PER_STEP)?);
         let were_last = found.len() < ROWS_PER_STEP;
         let accounts =
             self.read_accounts_of_changes(&found, &RowView::new(view.clone(), self.realm.clone()))?;
@@ -99,7 +101,8 @@ impl Feed {
             } else {
                 row.event.stamp.millis()
             };
-            let account = accounts.get(&row.event.value.account);
+            let event = &row.event.value;
+            let account = accounts.get(&event.account).filter(|_| event.login.is_none());
             // The account is loaded only if the filter names states. Otherwise any state passes.
             let state = account.map_or(AccountState::Active, Account::state);
             if self.is_in_stream(&row) && self.filter.matches_change(&row.event.value, state) {
@@ -126,6 +129,7 @@ impl Feed {
         let needs_all = self.include_accounts || !self.filter.states.is_empty();
         let needed = changes
             .iter()
+            .filter(|change| change.event.value.login.is_none())
             .filter(|change| needs_all || self.has_parts_hidden_after_purge(&change.event.value))
             .filter(|change| self.is_in_stream(change));
         let ids: BTreeSet<AccountId> = needed.map(|change| change.event.value.account.clone()).collect();
@@ -142,7 +146,9 @@ impl Feed {
 
     /// Whether the change has parts that must be hidden if its account is purged.
     fn has_parts_hidden_after_purge(&self, change: &ChangeEvent) -> bool {
-        !change.actor.reason.is_empty() || (self.filter.items && !change.items.is_empty())
+        !change.actor.reason.is_empty()
+            || change.fields.iter().any(|field| is_restriction_code_field(field))
+            || (self.filter.items && !change.items.is_empty())
     }
 
     /// Whether the stream covers this change: it is in this realm, the initial snapshot has already
@@ -152,6 +158,8 @@ impl Feed {
         let delivered = match &self.position.accounts {
             SnapshotDelivery::All => true,
             SnapshotDelivery::Since(time) => change.event.stamp.millis() >= *time,
+            // The snapshot does not make up for a login event.
+            SnapshotDelivery::Through(_) if change.event.value.login.is_some() => true,
             SnapshotDelivery::Through(_) => !self.is_pending_in_snapshot(&change.event.value.account),
         };
         // A registered consumer gets a purge even before the initial snapshot reaches that account.

@@ -13,7 +13,7 @@ use holdfast_types::{AccountId, FieldViolation, ItemPlace, ItemValue, RealmId, R
 use super::{build_update_action, check_item_value, read_expiry, read_session_stamp};
 use crate::convert::accounts::read_new_account;
 use crate::convert::batch::check_batch_size;
-use crate::convert::check::{Check, optional_etag};
+use crate::convert::check::{Check, read_either_etag};
 use crate::convert::mutations::{self, TargetAccount, WriteRequest};
 use crate::convert::read_mask::read_mask;
 use crate::status::MESSAGE;
@@ -102,12 +102,17 @@ fn read_single_account_transaction(
         set_attributes: take(&mut message.set_attributes),
         remove_attributes: take(&mut message.remove_attributes),
         new_account: None,
+        lift_restrictions: take(&mut message.lift_restrictions),
     };
     let transaction = read_part(check, only);
     let changes = take(&mut message.identifier_changes);
     let changes = mutations::read_identifier_changes(check, "identifier_changes", realm, changes)?;
     Some(Transaction {
-        identifiers: (!changes.is_empty()).then_some(ChangeIdentifiers { etag: None, changes }),
+        identifiers: (!changes.is_empty()).then_some(ChangeIdentifiers {
+            etag: None,
+            kept_session: None,
+            changes,
+        }),
         ..transaction
     })
 }
@@ -128,6 +133,7 @@ fn read_multi_account_transaction(
         ("update_mask", message.update_mask.is_none()),
         ("set_attributes", message.set_attributes.is_empty()),
         ("remove_attributes", message.remove_attributes.is_empty()),
+        ("lift_restrictions", message.lift_restrictions.is_empty()),
         ("identifier_changes", message.identifier_changes.is_empty()),
         ("read_mask", message.read_mask.is_none()),
     ] {
@@ -252,15 +258,16 @@ fn check_transaction(check: &mut Check, field: &str, transaction: &Transaction) 
 /// Reads all fields of a part except its name.
 fn read_part(check: &mut Check, message: v1::TransactionPart) -> Transaction {
     let account = message.account.unwrap_or_default();
-    let update = mutations::read_account_update(
+    let mut update = mutations::read_account_update(
         check,
         &account,
         message.update_mask,
         message.set_attributes,
         message.remove_attributes,
     );
+    update.lift_restrictions.extend(message.lift_restrictions);
     Transaction {
-        etag: optional_etag(message.account_etag),
+        etag: read_either_etag(check, message.account_etag, "account.etag", &account.etag),
         needs_active: message.conditions.iter().any(is_account_condition),
         update: (update != Update::default()).then(|| Box::new(update)),
         steps: read_steps(check, message.conditions, message.writes),
@@ -348,6 +355,7 @@ fn read_write(check: &mut Check, at: usize, message: v1::ItemWrite) -> ItemStep 
         restored: None,
         stamp,
         is_login: message.is_login,
+        waiver: Some(message.second_factor_waiver).filter(|why| !why.is_empty()),
     };
     let action = match message.change {
         Some(Change::Data(data)) => put(ItemValue::Data(data)),
