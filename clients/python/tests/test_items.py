@@ -130,8 +130,12 @@ def test_a_session_keeps_its_expiry_and_never_comes_back(holdfast: Client) -> No
         items.replace(*at, 3, etag="")
     items.touch(*at, 2 * HOUR)
     holdfast.accounts.restrict("ada", "fraud")
+    assert not items.lookup("sessions", "hush") and not items.take_by_key("sessions", "hush")
+    found = items.lookup("sessions", "hush", include_inactive=True)
+    assert found and not found.is_active
+    holdfast.accounts.unrestrict("ada", "fraud")
     taken = items.take_by_key("sessions", "hush")
-    assert taken and not taken.is_active and taken.item.value == 2
+    assert taken and taken.is_active and taken.item.value == 2
     assert taken.item.expire_time and taken.item.expire_time > end
     assert (items.replace(*at, 3), items.touch(*at, HOUR)) == (None, None)
     assert [items.lookup("sessions", key) for key in ("hush", "", "x" * 999)] == [None] * 3

@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from holdfast_client import (
+    Account,
     Client,
     HoldfastError,
     InvalidArgumentError,
@@ -147,7 +148,13 @@ def test_a_restricted_or_deleted_account_is_not_active(holdfast: Client) -> None
     restricted = holdfast.accounts.restrict("ada", "fraud", timedelta(hours=1))
     assert restricted.message.restrictions[0].HasField("expire_time")
     assert (read(holdfast).is_active, read(holdfast).restrictions) == (False, ["fraud"])
-    assert not holdfast.logins.succeeded("ada", "google").is_active
+    with pytest.raises(HoldfastError, match="STATE_FORBIDS"):
+        holdfast.logins.succeeded("ada", "google")
+    with pytest.raises(HoldfastError, match="RESTRICTION_WEAKENED"):
+        holdfast.accounts.restrict("ada", "fraud", timedelta(minutes=1))
+    shorter = holdfast.accounts.restrict("ada", "fraud", timedelta(minutes=1), shorten=True)
+    ends = [one.message.restrictions[0].expire_time.seconds for one in (shorter, restricted)]
+    assert ends[0] < ends[1]
     assert holdfast.accounts.unrestrict("ada", "fraud").is_active
     holdfast.accounts.delete("ada")
     assert not read(holdfast).is_active and holdfast.accounts.undelete("ada").is_active
@@ -155,6 +162,7 @@ def test_a_restricted_or_deleted_account_is_not_active(holdfast: Client) -> None
 
 def test_codes_reset_a_password_and_change_an_address(holdfast: Client) -> None:
     reset, move = v1.CODE_PURPOSE_SET_PASSWORD, v1.CODE_PURPOSE_NEW_IDENTIFIER
+    holdfast.accounts.verify_identifier("ada", EMAIL, "email_code")
     code = holdfast.codes.create("ada", reset, EMAIL, ttl=timedelta(minutes=30))
     assert code.value.text() not in f"{code} {code.value}"
     assert code.expire_time and code.expire_time < datetime.now(UTC) + timedelta(hours=1)
@@ -162,6 +170,7 @@ def test_codes_reset_a_password_and_change_an_address(holdfast: Client) -> None:
     with pytest.raises(HoldfastError, match="VERIFICATION_CODE_USED"):
         holdfast.codes.redeem("ada", reset, code.value, password_hash=OLD)
     code = holdfast.codes.create("ada", move, "new@example.com", replacing=EMAIL)
+    assert code.recipient == "new@example.com"
     holdfast.codes.redeem("ada", move, code.value)
     record = holdfast.logins.find("new@example.com")
     assert record and record.identifier_verified and record.credentials[0].factor == Password(NEW)
@@ -171,6 +180,56 @@ def test_codes_reset_a_password_and_change_an_address(holdfast: Client) -> None:
         "new@example.com": "email_link",
         "lovelace": "",
     }
+
+
+def test_an_identifier_is_replaced_and_verified(holdfast: Client) -> None:
+    def emails(account: Account) -> list[tuple[str, str]]:
+        own = account.message.identifiers
+        return [(one.value, one.verification.method) for one in own if not one.issuer]
+
+    accounts, old, new = holdfast.accounts, "jess@example.com", "new@example.com"
+    assert emails(accounts.replace_identifier("ada", EMAIL, old)) == [(old, "")]
+    with pytest.raises(HoldfastError, match="IDENTIFIER_SPELLING_DIFFERS"):
+        holdfast.codes.create("ada", v1.CODE_PURPOSE_LOG_IN, "jeß@example.com")
+    assert emails(accounts.verify_identifier("ada", old, "call")) == [(old, "call")]
+    assert emails(accounts.replace_identifier("ada", old, new, verified_by="pin")) == [(new, "pin")]
+
+
+def test_a_merge_drops_a_value_only_if_asked(holdfast: Client) -> None:
+    for id, credit in (("bob", 5), ("eve", 100)):
+        holdfast.accounts.create(id=id, attributes={"credit": credit})
+    with pytest.raises(HoldfastError, match="MERGE_CONFLICT"):
+        holdfast.accounts.merge("bob", "eve")
+    survivor = holdfast.accounts.merge("bob", "eve", keep_survivor_values=True)
+    assert (survivor.id, survivor.attributes) == ("bob", {"credit": 5})
+
+
+@pytest.mark.holdfast_unique_keys("tokens", "cards")
+def test_an_account_is_secured_in_one_call(holdfast: Client) -> None:
+    accounts, since = holdfast.accounts, datetime.now(UTC) - timedelta(hours=1)
+    holdfast.credentials.set_password("ada", OLD)
+    accounts.replace_identifier("ada", EMAIL, "thief@example.com")
+    for collection in ("tokens", "cards"):
+        holdfast.items.put("ada", collection, "key", 1)
+    with pytest.raises(HoldfastError, match="COLLECTION_UNDECIDED"):
+        accounts.secure("ada", since)
+    with pytest.raises(TypeError, match="lists"):
+        accounts.secure("ada", since, owner=EMAIL)
+    secured = accounts.secure(
+        "ada",
+        since,
+        owner=[EMAIL, ("google", "7")],
+        empty_collections=["tokens"],
+        keep_collections=["cards"],
+        case_reference="case-1",
+    ).message
+    assert {one.value for one in secured.identifiers} == {EMAIL, "7"}
+    assert [(one.code, one.case_reference) for one in secured.restrictions] == [
+        ("takeover", "case-1")
+    ]
+    assert not read(holdfast).credentials
+    assert not holdfast.items.get("ada", "tokens", "key")
+    assert holdfast.items.get("ada", "cards", "key")
 
 
 @pytest.mark.holdfast_purposes("news")

@@ -22,6 +22,7 @@ from holdfast_client import (
     Password,
     Proof,
     RecoveryCodes,
+    Totp,
     v1,
 )
 
@@ -68,7 +69,13 @@ def test_a_session_begins_is_extended_and_ends(holdfast: Client) -> None:
     assert token not in f"{begun} {asdict(begun)} {session} {web} {web.kept(token)}"
     assert holdfast.sessions("app").check(token) is None
 
-    assert web.extend(token, DAY)
+    assert web.save(token, {"n": 2})
+    saved = web.check(token)
+    assert saved and (saved.item.value, saved.item.expire_time) == (
+        {"n": 2},
+        session.item.expire_time,
+    )
+    assert web.save(token, {"n": 1}) and web.extend(token, DAY)
     session = web.check(begun.token, with_account=["display_name"])
     assert session and session.account and session.item.value == {"n": 1}
     assert (session.account.display_name, session.account.attributes) == ("Ada", {})
@@ -80,7 +87,8 @@ def test_a_session_begins_is_extended_and_ends(holdfast: Client) -> None:
 
     web.end(token)
     web.end(token)
-    assert not web.extend(token, DAY, value=2) and web.check(token) is None
+    assert not web.extend(token, DAY, value=2) and not web.save(token, 2)
+    assert web.check(token) is None
 
 
 def test_each_step_is_one_call_also_with_asyncio(holdfast: Client, holdfast_config: Config) -> None:
@@ -93,13 +101,24 @@ def test_each_step_is_one_call_also_with_asyncio(holdfast: Client, holdfast_conf
             token = (await web.begin(record, "google", b"\xff")).token
             session = await web.check(token, with_account=True)
             assert session and session.item.value == b"\xff"
-            assert await web.extend(token, DAY)
+            assert await web.extend(token, DAY) and await web.save(token, 1)
+            refreshed = await web.refresh(token, with_account=True)
+            assert refreshed
+            token = refreshed.token
             await web.end(token)
             await web.end_everywhere("ada")
 
     asyncio.run(run())
     methods = [one.method.rpartition("/")[2] for one in attempts]
-    assert methods == ["CompleteLogin", "LookupItem", "UpdateItem", "DeleteItem", "EndSessions"]
+    assert methods == [
+        "CompleteLogin",
+        "LookupItem",
+        "UpdateItem",
+        "UpdateItem",
+        "RotateSession",
+        "DeleteItem",
+        "EndSessions",
+    ]
 
 
 def test_any_cookie_is_no_session(holdfast: Client) -> None:
@@ -107,6 +126,7 @@ def test_any_cookie_is_no_session(holdfast: Client) -> None:
     stolen_key = hashlib.sha256(log_in(holdfast).encode()).hexdigest()
     for cookie in (None, "", "a/b", "\0", "\ud800", "x" * 5_000_000, stolen_key):
         assert web.check(cookie) is None and not web.extend(cookie, DAY)
+        assert web.refresh(cookie) is None and not web.save(cookie, 1)
         web.end(cookie)
     with pytest.raises(TypeError, match="linearizable"):
         web.check("", staleness=DAY)
@@ -216,27 +236,70 @@ def test_a_rehash_ends_nothing(holdfast: Client) -> None:
 
 def test_an_older_server_is_refused(holdfast: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     web, token = holdfast.sessions("web"), log_in(holdfast)
-    without_stamp, call = replace(read(holdfast), session_stamp=""), AsyncClient.call
-    sent: list[str] = []
+    call, sent = AsyncClient.call, []
 
-    async def without_session_ids(client: AsyncClient, request: Any, **options: Any) -> Any:
-        sent.append(request.DESCRIPTOR.name)
+    async def without_new_fields(client: AsyncClient, request: Any, **options: Any) -> Any:
+        sent.append(request.DESCRIPTOR.name.removesuffix("Request"))
         response: Any = await call(client, request, **options)
-        response.item.ClearField("session")
+        match response:
+            case v1.LookupItemResponse():
+                response.item.ClearField("session")
+            case v1.GetLoginRecordResponse():
+                response.ClearField("second_factor_required")
+            case v1.RotateSessionResponse():
+                return v1.RotateSessionResponse(etag=response.etag)
         return response
 
-    monkeypatch.setattr(AsyncClient, "call", without_session_ids)
+    monkeypatch.setattr(AsyncClient, "call", without_new_fields)
     steps: list[Callable[[], object]] = [
-        lambda: web.begin(without_stamp, "google", 1),
-        lambda: holdfast.credentials.rehash(without_stamp, NEW),
+        lambda: holdfast.logins.find(EMAIL),
         lambda: web.check(token, slide=True),
         lambda: web.end_others(token),
         lambda: web.required(token),
+        lambda: web.refresh(token),
     ]
     for step in steps:
         with pytest.raises(HoldfastError, match="older than this library; upgrade the servers"):
             step()
-    assert sent == ["LookupItemRequest"] * 3
+    assert sent == ["GetLoginRecord", *["LookupItem"] * 3, "RotateSession"]
+
+
+def test_a_reused_token_ends_its_session(
+    holdfast: Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    web, stamp = holdfast.sessions("web"), read(holdfast).session_stamp
+    holdfast.items.put("ada", "web", KEY, 1, session_stamp=stamp)
+    tokens = [TOKEN]
+    for _ in range(3):
+        refreshed = web.refresh(tokens[-1], with_account=["display_name"])
+        assert refreshed and re.fullmatch(rf"{KEY}\.[\w-]{{43}}", refreshed.token.text())
+        assert refreshed.session == web.check(refreshed.token, with_account=["display_name"])
+        tokens.append(refreshed.token.text())
+    # Two tabs may race.
+    assert web.refresh(tokens[-2]) is None and web.check(tokens[-1])
+    other = log_in(holdfast)
+    rotated = web.rotate(other)
+    time.sleep(10.5)
+    with pytest.raises(HoldfastError, match="SESSION_TOKEN_REUSED"):
+        web.refresh(tokens[1])
+    assert web.check(tokens[-1]) is None and web.check(rotated)
+    assert web.rotate(other) is None and web.check(rotated) is None
+    assert "was reused" in caplog.text and other not in caplog.text
+
+
+def test_unlinking_and_enrolling_keep_one_session(holdfast: Client) -> None:
+    web, accounts, own = holdfast.sessions("web"), holdfast.accounts, log_in(holdfast)
+    accounts.add_identifier("ada", "7", issuer="google")
+    keep, app = web.required(own), Totp(b"hush" * 5)
+    changes: list[Callable[[], object]] = [
+        lambda: accounts.replace_identifier("ada", "7", "8", issuer="google", keep=keep),
+        lambda: accounts.remove_identifier("ada", "8", issuer="google", keep=keep),
+        lambda: holdfast.credentials.add("ada", app, end_sessions=True, keep=keep),
+    ]
+    for change in changes:
+        other = log_in(holdfast)
+        change()
+        assert web.check(own) and web.check(other) is None
 
 
 def test_devices_are_listed_rotated_and_ended(holdfast: Client) -> None:

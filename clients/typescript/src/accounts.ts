@@ -1,9 +1,11 @@
 // The typed calls for accounts.
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
+import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
+import type { Keep } from "./credentials.js";
 import { Edit } from "./edit.js";
 import { absent, absentOrMalformed } from "./errors.js";
 import * as v1 from "./gen/v1.js";
@@ -11,7 +13,8 @@ import { againAfter, type RoundOptions } from "./rounds.js";
 import { type Account, accountOf, attributesOf, referenceTo, ttlOf, type Value } from "./values.js";
 
 const { method } = v1.AccountService;
-const { addRestriction, removeRestriction } = v1.LifecycleService.method;
+const { addRestriction, mergeAccounts, removeRestriction, secureAccount } =
+  v1.LifecycleService.method;
 const { EMAIL, EXTERNAL, PHONE, USERNAME } = v1.IdentifierKind;
 
 type WithIssuer = Options & { issuer?: string };
@@ -32,11 +35,25 @@ export interface NewAccount {
   attributes?: Record<string, Value>;
 }
 
+export interface SecureOptions extends Options {
+  /** Identifiers that the account keeps or regains, because they are the owner's. */
+  owner?: (string | { issuer: string; subject: string })[];
+  /** Collections to empty, besides those of tokens. COLLECTION_UNDECIDED names the candidates. */
+  emptyCollections?: string[];
+  /** Those of the candidates whose items let nobody in. */
+  keepCollections?: string[];
+  caseReference?: string;
+}
+
+function proofBy(method: string | undefined) {
+  return method === undefined ? undefined : { state: v1.VerificationState.VERIFIED, method };
+}
+
 function verificationOf(fields: NewAccount, name: "email" | "phone") {
   const method = fields[`${name}VerifiedBy`];
   if (method === undefined) return undefined;
   check(fields[name] !== undefined, `${name}VerifiedBy needs ${name}`);
-  return { state: v1.VerificationState.VERIFIED, method };
+  return proofBy(method);
 }
 
 /** The fields with which a request creates this account. */
@@ -139,15 +156,18 @@ export class Accounts {
     return accountOf((await this.#client.call(method.undeleteAccount, request, options)).account);
   }
 
-  /** Suspends an account for `lengthMs`, or until `unrestrict`. */
+  /**
+   * Suspends an account for `lengthMs`, or until `unrestrict`. Only with `shorten` may that end
+   * earlier than the account's restriction with this code.
+   */
   async restrict(
     id: string,
     code: string,
-    { lengthMs, ...options }: Options & { lengthMs?: number } = {},
+    { lengthMs, shorten, ...options }: Options & { lengthMs?: number; shorten?: boolean } = {},
   ): Promise<Account> {
     const value = ttlOf(lengthMs);
     const end = value && ({ case: "duration", value } as const);
-    const request = { name: this.#client.name(id), code, end };
+    const request = { name: this.#client.name(id), code, end, shorten };
     return accountOf((await this.#client.call(addRestriction, request, options)).account);
   }
 
@@ -156,23 +176,93 @@ export class Accounts {
     return accountOf((await this.#client.call(removeRestriction, request, options)).account);
   }
 
-  /** Adds an unverified identifier. With an `issuer`, it is the subject of a social login. */
-  addIdentifier(id: string, value: string, options: WithIssuer = {}): Promise<Account> {
-    return this.#changeIdentifier(id, "add", value, options);
+  /**
+   * Takes an account back from an intruder who got in after `since`, as one change. It restricts
+   * the account with `takeover`, and ends its sessions, codes, credentials, tokens and newer
+   * identifiers.
+   */
+  async secure(id: string, since: Date, given: SecureOptions = {}): Promise<Account> {
+    const { owner = [], emptyCollections, keepCollections, caseReference, ...options } = given;
+    const request = {
+      name: this.#client.name(id),
+      sinceTime: timestampFromDate(since),
+      ownerIdentifiers: owner.map((one) =>
+        typeof one === "string" ? referenceTo(one) : referenceTo(one.subject, one.issuer),
+      ),
+      emptyCollections,
+      keepCollections,
+      caseReference,
+    };
+    return accountOf((await this.#client.call(secureAccount, request, options)).account);
   }
 
-  removeIdentifier(id: string, value: string, options: WithIssuer = {}): Promise<Account> {
-    return this.#changeIdentifier(id, "remove", value, options);
+  /**
+   * Merges the other account into this one, the survivor. If both have a value for a key, it needs
+   * `keepSurvivorValues`, or fails with MERGE_CONFLICT.
+   */
+  async merge(
+    id: string,
+    otherId: string,
+    { keepSurvivorValues, ...options }: Options & { keepSurvivorValues?: boolean } = {},
+  ): Promise<Account> {
+    const [name, mergedAccount] = [this.#client.name(id), this.#client.name(otherId)];
+    const request = { name, mergedAccount, keepSurvivorValues };
+    return accountOf((await this.#client.call(mergeAccounts, request, options)).account);
+  }
+
+  /** Adds an unverified identifier. With an `issuer`, it is the subject of a social login. */
+  async addIdentifier(
+    id: string,
+    value: string,
+    { issuer, ...options }: WithIssuer = {},
+  ): Promise<Account> {
+    return this.#changeIdentifier(id, { case: "add", value: referenceTo(value, issuer) }, options);
+  }
+
+  /**
+   * Replaces an identifier by one of its kind. `verifiedBy` says how the person has proved control
+   * of the new one, such as `email_code`. `keep` is as in `removeIdentifier`.
+   */
+  async replaceIdentifier(
+    id: string,
+    old: string,
+    next: string,
+    { issuer, verifiedBy, ...options }: WithIssuer & Keep & { verifiedBy?: string } = {},
+  ): Promise<Account> {
+    const value = {
+      oldIdentifier: referenceTo(old, issuer),
+      newIdentifier: { ...referenceTo(next, issuer), verification: proofBy(verifiedBy) },
+    };
+    return this.#changeIdentifier(id, { case: "replace", value }, options);
+  }
+
+  /** Records that the person has proved control of this spelling of an identifier. */
+  async verifyIdentifier(
+    id: string,
+    value: string,
+    verifiedBy: string,
+    options: Options = {},
+  ): Promise<Account> {
+    check(typeof verifiedBy === "string", "verifyIdentifier needs a method, such as email_code");
+    return this.replaceIdentifier(id, value, value, { ...options, verifiedBy });
+  }
+
+  /** Removing a social login ends the account's sessions, except `keep`. */
+  async removeIdentifier(
+    id: string,
+    value: string,
+    { issuer, ...options }: WithIssuer & Keep = {},
+  ): Promise<Account> {
+    const old = referenceTo(value, issuer);
+    return this.#changeIdentifier(id, { case: "remove", value: old }, options);
   }
 
   async #changeIdentifier(
     id: string,
-    how: "add" | "remove",
-    value: string,
-    { issuer, ...options }: WithIssuer,
+    change: MessageInitShape<typeof v1.IdentifierChangeSchema>["change"],
+    { keep, ...options }: Options & Keep,
   ): Promise<Account> {
-    const change = { case: how, value: referenceTo(value, issuer) };
-    const request = { name: this.#client.name(id), changes: [{ change }] };
+    const request = { name: this.#client.name(id), changes: [{ change }], keptSession: keep };
     return accountOf((await this.#client.call(method.changeIdentifiers, request, options)).account);
   }
 

@@ -15,6 +15,8 @@ const METHODS = new Map([
 export interface Code {
   readonly value: Secret;
   readonly expireTime: Date | undefined;
+  /** Where to send it: the identifier as it is stored, or the new one that the code adds. */
+  readonly recipient: string;
 }
 
 export interface CodeOptions extends Options {
@@ -33,7 +35,10 @@ export class Codes {
     this.#client = client;
   }
 
-  /** Creates a code, which the application sends to the identifier. */
+  /**
+   * Creates a code to send to its `recipient`. Another spelling of the account's address may be
+   * another mailbox, and fails with IDENTIFIER_SPELLING_DIFFERS.
+   */
   async create(
     id: string,
     purpose: v1.CodePurpose,
@@ -49,11 +54,18 @@ export class Codes {
       method: sentBy ?? METHODS.get(reference.kind) ?? "link",
       ttl: ttlOf(ttlMs),
     };
-    const { code, expireTime } = await this.#client.call(createVerificationCode, request, options);
-    return { value: new Secret(code), expireTime: dateOf(expireTime) };
+    const made = await this.#client.call(createVerificationCode, request, options);
+    return {
+      value: new Secret(made.code),
+      expireTime: dateOf(made.expireTime),
+      recipient: made.recipient,
+    };
   }
 
-  /** Uses the code up, verifies its identifier and carries out its purpose, in one change. */
+  /**
+   * Uses the code up, verifies its identifier and carries out its purpose, in one change. For a
+   * magic link, use `logins.redeem`.
+   */
   async redeem(
     id: string,
     purpose: v1.CodePurpose,

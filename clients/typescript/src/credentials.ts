@@ -4,21 +4,24 @@ import type { Caller } from "./caller.js";
 import { Call, type Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { serverTooOld } from "./errors.js";
 import { credentialOf, Factor, fieldOf, type StoredCredential } from "./factors.js";
 import * as v1 from "./gen/v1.js";
-import type { LoginRecord } from "./logins.js";
+import type { LoginRecord } from "./records.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
 import type { Secret } from "./secrets.js";
 
 const { method } = v1.CredentialService;
 
-interface Keep {
-  /** From `await sessions.required(token)`, for a person who changes their own credentials. */
+export interface Keep {
+  /** From `await sessions.required(token)`, for a person who changes their own account. */
   keep?: v1.KeptSession;
 }
 
-type AddOptions = Options & Keep & { displayName?: string };
+interface AddOptions extends Options, Keep {
+  displayName?: string;
+  /** Ends the account's sessions except `keep`, as when a person enrolls TOTP. */
+  endSessions?: boolean;
+}
 
 /** Holdfast stores credentials. The application hashes passwords and checks them. */
 export class Credentials {
@@ -31,15 +34,10 @@ export class Credentials {
   }
 
   /** Returns the ID of the new credential. */
-  add(id: string, factor: Factor, options: AddOptions = {}): Promise<string> {
-    return this.#add(id, factor, options, false);
-  }
-
-  async #add(
+  async add(
     id: string,
     factor: Factor,
-    { displayName, keep, ...options }: AddOptions,
-    endSessions: boolean,
+    { displayName, keep, endSessions, ...options }: AddOptions = {},
   ): Promise<string> {
     const credential = { displayName, value: fieldOf(factor) };
     const request = { name: this.#client.name(id), credential, keptSession: keep, endSessions };
@@ -68,8 +66,6 @@ export class Credentials {
    */
   async rehash(record: LoginRecord, hash: Secret | string, options: Options = {}): Promise<void> {
     check(record.password, "the login record has no password");
-    // A server that sends no stamp would ignore `samePassword`.
-    if (!record.sessionStamp) throw serverTooOld("the login record has no session stamp");
     const { id: credentialId, etag, displayName } = record.password;
     const request = {
       name: this.#client.name(record.accountId),
@@ -120,7 +116,7 @@ export class Credentials {
       const old = (await this.list(id, { signal })).find((one) => one.factor?.kind === "password");
       try {
         if (old) await this.replace(id, { ...old, etag: "" }, password, { context, signal, keep });
-        else await this.#add(id, password, { context, signal, keep }, true);
+        else await this.add(id, password, { context, signal, keep, endSessions: true });
         return;
       } catch (error) {
         await again(error);

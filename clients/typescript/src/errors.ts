@@ -226,6 +226,14 @@ export function absentOrMalformed(field: string): (error: unknown) => undefined 
   };
 }
 
+/** Like `absent`, and also catches a refusal for one of these reasons. */
+export function unless(...reasons: string[]): (error: unknown) => undefined {
+  return (error) => {
+    const isRefusal = error instanceof HoldfastError && !(error instanceof OutcomeUnknownError);
+    return isRefusal && reasons.includes(error.reason) ? undefined : absent(error);
+  };
+}
+
 /** The error for a response that lacks a field which every supported server sets. */
 export function serverTooOld(lack: string): HoldfastError {
   return refusal(new Failure("UNIMPLEMENTED", `${lack}: ${SERVER_TOO_OLD}`, { neverSent: true }));

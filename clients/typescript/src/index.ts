@@ -3,7 +3,7 @@
 // `caller` repeats any method of the API as its options in the protocol allow, `nodes` chooses the
 // node, and `gather` combines concurrent calls into batches. `client` puts the typed calls on top.
 
-export type { Accounts, NewAccount } from "./accounts.js";
+export type { Accounts, NewAccount, SecureOptions } from "./accounts.js";
 export { newRequestId, type Options } from "./calls.js";
 export { Client } from "./client.js";
 export type { Code, CodeOptions, Codes } from "./codes.js";
@@ -32,17 +32,21 @@ export {
 export * as v1 from "./gen/v1.js";
 export { ANY_ACCOUNT, type Items, type Listing, NO_ACCOUNT } from "./items.js";
 export { JsonText } from "./json.js";
-export {
-  type CompletedLogin,
-  type CompleteLoginOptions,
-  type LastLogins,
-  type LoginOptions,
-  type LoginOutcome,
-  type LoginRecord,
-  type Logins,
-  Proof,
+export type {
+  CompleteLoginOptions,
+  LoginOptions,
+  Logins,
+  OtherFactors,
+  RecordLoginOptions,
 } from "./logins.js";
 export type { Attempt } from "./observe.js";
+export {
+  type CompletedLogin,
+  type LastLogins,
+  type LoginOutcome,
+  type LoginRecord,
+  Proof,
+} from "./records.js";
 export { hideSecrets, Secret } from "./secrets.js";
 export type {
   BeginOptions,
@@ -50,6 +54,7 @@ export type {
   CheckedSession,
   CheckOptions,
   ListedSession,
+  RefreshedSession,
   Sessions,
 } from "./sessions.js";
 export {

@@ -8,6 +8,7 @@ import { absent, absentOrMalformed, invalid } from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { JsonText, parse } from "./json.js";
 import { againAfter, type RoundOptions } from "./rounds.js";
+import type { PutTerms } from "./transaction.js";
 import {
   contentOf,
   counterOptionsOf,
@@ -69,16 +70,17 @@ export class Items {
   /**
    * Stores a Uint8Array or an ArrayBuffer as it is, and any other value as JSON. Returns the new
    * etag. A value that JSON cannot keep is refused. The item expires as this call or the collection
-   * says, whatever expiry it had before. A new session needs its login record's `sessionStamp`.
+   * says, whatever expiry it had before.
    */
   async put(
     accountId: string,
     collection: string,
     key: string,
     value: unknown,
-    given: Conditional & Expiry & { ifAbsent?: boolean; sessionStamp?: string } = {},
+    given: Conditional & Expiry & PutTerms = {},
   ): Promise<string> {
-    const { ttlMs, expireTime, etag, ifAbsent, sessionStamp, ...options } = optionsOf(given);
+    const { ttlMs, expireTime, etag, ifAbsent, sessionStamp, secondFactorWaiver, ...options } =
+      optionsOf(given);
     const write = this.#client.transaction();
     write.put(accountId, collection, key, value, {
       ttlMs,
@@ -86,6 +88,7 @@ export class Items {
       etag,
       ifAbsent,
       sessionStamp,
+      secondFactorWaiver,
     });
     return (await write.commit(options)).itemEtags.get(accountId) ?? "";
   }
@@ -255,13 +258,16 @@ export class Items {
     }
   }
 
-  /** Finds an item in a collection with unique keys. A malformed key finds nothing. */
+  /**
+   * Finds an item in a collection with unique keys. A malformed key finds nothing. So does the key
+   * of a banned or deleted account, except with `includeInactive`.
+   */
   async lookup(
     collection: string,
     key: string,
-    options: Options = {},
+    { includeInactive, ...options }: Options & { includeInactive?: boolean } = {},
   ): Promise<OwnedItem | undefined> {
-    const request = { parent: this.#client.realm, collection, key: keyOf(key) };
+    const request = { parent: this.#client.realm, collection, key: keyOf(key), includeInactive };
     return this.#client
       .call(method.lookupItem, request, options)
       .then(owned, absentOrMalformed("key"));

@@ -1,32 +1,28 @@
 // The typed calls of a login: one reads all that it needs, and one records its result.
 
-import type { Message, MessageInitShape } from "@bufbuild/protobuf";
+import type { Message } from "@bufbuild/protobuf";
+import { timestampFromDate } from "@bufbuild/protobuf/wkt";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { absent, absentOrMalformed } from "./errors.js";
-import {
-  credentialOf,
-  type Factor,
-  type Passkey,
-  type Password,
-  type RecoveryCodes,
-  type StoredCredential,
-  type Totp,
-} from "./factors.js";
+import { absent, absentOrMalformed, unless } from "./errors.js";
+import type { Password, StoredCredential } from "./factors.js";
 import * as v1 from "./gen/v1.js";
 import {
-  type Account,
-  accountOf,
-  contentOf,
-  dateOf,
-  type Expiry,
-  expiryOf,
-  idOf,
-  keyOf,
-} from "./values.js";
+  type CompletedLogin,
+  type LoginOutcome,
+  type LoginRecord,
+  outcomeOf,
+  type Proof,
+  recordOf,
+  use,
+} from "./records.js";
+import { Secret } from "./secrets.js";
+import { type Token, textOf } from "./tokens.js";
+import { contentOf, dateOf, type Expiry, expiryOf, keyOf } from "./values.js";
 
-const { completeLogin, getLoginRecord, recordLogin } = v1.CredentialService.method;
+const { beginLogin, completeLogin, getLoginRecord, recordLogin } = v1.CredentialService.method;
+const PENDING_LOGIN_CHARS_MAX = 512;
 const ALL_KINDS = v1.CredentialKindSchema.values.map((one) => one.number).filter(Boolean);
 
 export interface LoginOptions extends Options {
@@ -36,91 +32,37 @@ export interface LoginOptions extends Options {
   withAccount?: boolean | string[];
 }
 
-export interface CompleteLoginOptions extends Options, Expiry {
+/** What a login has proved besides its `Proof`. */
+export interface OtherFactors {
+  /** The caller has just verified a first factor, as in a form with a password and a code. */
+  firstFactorVerified?: boolean;
+  /** Why this login needs no second factor, such as `trusted_device`. */
+  secondFactorWaiver?: string;
+}
+
+export interface RecordLoginOptions extends Options, OtherFactors {
+  /** By default now. */
+  time?: Date;
+  /** The login is only history. It needs `time`, but no active account and no second factor. */
+  isPast?: boolean;
+}
+
+export interface CompleteLoginOptions extends Options, Expiry, OtherFactors {
   /** The password that matched beside another factor. The call fails if it has changed. */
   password?: StoredCredential<Password>;
   /** That of the login record. A collection of sessions needs it. */
   sessionStamp?: string;
 }
 
-export interface LastLogins {
-  readonly lastSuccess: Date | undefined;
-  readonly lastSuccessMethod: string | undefined;
-  readonly lastFailure: Date | undefined;
-  readonly lastFailureMethod: string | undefined;
-  readonly failuresSinceSuccess: number;
-}
-
-export interface LoginOutcome {
-  readonly state: v1.AccountState;
-  /** Let the person in only if this is true. */
-  readonly isActive: boolean;
-  readonly activity: LastLogins;
-}
-
-/** A login whose session is stored. */
-export interface CompletedLogin extends LoginOutcome {
-  readonly sessionEtag: string;
-  readonly sessionExpireTime: Date | undefined;
-}
-
-/** An account's state and its credentials with their secrets, as of one moment. */
-export interface LoginRecord extends LoginOutcome {
-  readonly accountId: string;
-  readonly restrictions: string[];
-  /** As it is stored. Send codes there, because the typed spelling may be a stranger's mailbox. */
-  readonly identifier: string | undefined;
-  readonly identifierVerified: boolean;
-  readonly mergedInto: string | undefined;
-  readonly account: Account | undefined;
-  /** Changes whenever the account's sessions end. */
-  readonly sessionStamp?: string;
-  readonly credentials: StoredCredential[];
-  readonly password: StoredCredential<Password> | undefined;
-  readonly passkeys: StoredCredential<Passkey>[];
-  readonly totps: StoredCredential<Totp>[];
-  readonly recoveryCodes: StoredCredential<RecoveryCodes> | undefined;
-}
-
-/** What a login has used. The login fails if the credential was replaced since it was read. */
-export interface Proof {
-  readonly method: string;
-  readonly used: MessageInitShape<typeof v1.RecordLoginRequestSchema>["used"];
-}
-
-const use = ({ id, etag }: StoredCredential) => ({ credentialId: id, etag });
-
-export const Proof = {
-  password(used: StoredCredential<Password>): Proof {
-    return { method: "password", used: { case: "password", value: use(used) } };
-  },
-
-  /** The step whose code matched: seconds since 1970, divided by the period. */
-  totp(used: StoredCredential<Totp>, timeStep: number | bigint): Proof {
-    const value = { ...use(used), timeStep: BigInt(timeStep) };
-    return { method: "totp", used: { case: "totp", value } };
-  },
-
-  recoveryCode(used: StoredCredential<RecoveryCodes>, index: number): Proof {
-    // A node would take a missing index for the first code.
-    check(Number.isInteger(index) && index >= 0, "a recovery code needs its index");
-    const value = { ...use(used), index };
-    return { method: "recovery_code", used: { case: "recoveryCode", value } };
-  },
-
-  passkey(
-    used: StoredCredential<Passkey>,
-    signCount: number,
-    flags: { userVerified?: boolean; backupState?: boolean } = {},
-  ): Proof {
-    const value = { ...flags, ...use(used), signCount };
-    return { method: "passkey", used: { case: "passkey", value } };
-  },
-};
-
 type Found = Promise<LoginRecord | undefined>;
 
-/** The calls of a login service. They need the role `login`. */
+/**
+ * The calls of a login service. They need the role `login`.
+ *
+ * A login names its account by ID or by its login record. If the account requires a second factor,
+ * a login fails with SECOND_FACTOR_REQUIRED unless it has that factor's proof, and one of
+ * `password`, `firstFactorVerified` and a record from `pending`. A waiver replaces both.
+ */
 export class Logins {
   readonly #client: Client;
 
@@ -151,32 +93,87 @@ export class Logins {
   }
 
   /**
-   * Records a login with a proof, or with a method such as `google` that has none. It fails with
-   * CREDENTIAL_USED or ETAG_MISMATCH if the proof is spent or outdated.
+   * Uses up the code of a magic link, which is a first factor. Go on as after a password.
+   *
+   * The record has the session stamp of the redemption, so it begins no session if the account's
+   * sessions have ended since. The errors are those of `codes.redeem`.
    */
-  async succeeded(id: string, proof: Proof | string, options: Options = {}): Promise<LoginOutcome> {
-    const how = typeof proof === "string" ? { method: proof } : proof;
-    const request = { ...how, name: this.#client.name(id), result: v1.LoginResult.SUCCESS };
-    return outcomeOf(await this.#client.call(recordLogin, request, options));
+  async redeem(
+    id: string,
+    code: Secret | string,
+    given: LoginOptions & { purpose?: v1.CodePurpose } = {},
+  ): Promise<LoginRecord> {
+    const { LOG_IN, RETURN } = v1.CodePurpose;
+    const { purpose = LOG_IN, only, withAccount, ...options } = given;
+    check([LOG_IN, RETURN].includes(purpose), "only a code for LOG_IN or RETURN lets a person in");
+    const name = this.#client.name(id);
+    const request = { name, purpose, code: textOf(code), readMask: { paths: ["state"] } };
+    const { redeemVerificationCode } = v1.IdentifierService.method;
+    const { sessionStamp } = await this.#client.call(redeemVerificationCode, request, options);
+    const { timeoutMs, signal } = options;
+    const record = await this.#find({ name }, { only, withAccount, timeoutMs, signal });
+    return { ...record, sessionStamp };
   }
 
   /**
-   * Records a login like `succeeded`, and stores its session like `items.put`, as one change. It
-   * fails with STATE_FORBIDS unless the account is active.
+   * After a right first factor: a token to keep with the browser for `sessions.finish`. It is no
+   * session. It ends after five minutes, with the account's sessions, or with a login.
    */
+  async pend(record: LoginRecord, proof: Proof | string, options: Options = {}): Promise<Secret> {
+    const { method, used } = proofOf(proof);
+    check(
+      !used || used.case === "password",
+      "a code or a passkey is no first factor: give its proof to a login",
+    );
+    const { accountId, sessionStamp } = record;
+    const request = { name: this.#client.name(accountId), method, sessionStamp };
+    return new Secret((await this.#client.call(beginLogin, request, options)).pendingLogin);
+  }
+
+  /** The record for a token of `pend`. Nothing if that has ended, or the account is locked. */
+  async pending(token: Token, options: LoginOptions = {}): Found {
+    const pendingLogin = textOf(token);
+    if (!pendingLogin || pendingLogin.length > PENDING_LOGIN_CHARS_MAX) return undefined;
+    const ended = unless("PENDING_LOGIN_NOT_FOUND", "STATE_FORBIDS");
+    return this.#find({ pendingLogin }, options).catch(ended);
+  }
+
+  /**
+   * Records a login with a proof, or with a method such as `google` that has none. It fails with
+   * CREDENTIAL_USED or ETAG_MISMATCH if the proof is spent or outdated, and with STATE_FORBIDS
+   * unless the account is active.
+   */
+  async succeeded(
+    who: string | LoginRecord,
+    proof: Proof | string,
+    given: RecordLoginOptions = {},
+  ): Promise<LoginOutcome> {
+    const { firstFactorVerified, secondFactorWaiver, time, isPast, ...options } = given;
+    const request = {
+      ...this.#login(who, { firstFactorVerified, secondFactorWaiver }),
+      ...proofOf(proof),
+      result: v1.LoginResult.SUCCESS,
+      time: time && timestampFromDate(time),
+      isPast,
+    };
+    return outcomeOf(await this.#client.call(recordLogin, request, options));
+  }
+
+  /** Records a login like `succeeded`, and stores its session like `items.put`, as one change. */
   async complete(
-    id: string,
+    who: string | LoginRecord,
     proof: Proof | string,
     collection: string,
     key: string,
     value: unknown,
-    { password, sessionStamp, ttlMs, expireTime, ...options }: CompleteLoginOptions = {},
+    given: CompleteLoginOptions = {},
   ): Promise<CompletedLogin> {
-    const { method, used }: Proof =
-      typeof proof === "string" ? { method: proof, used: undefined } : proof;
+    const { password, sessionStamp, ttlMs, expireTime, ...rest } = given;
+    const { firstFactorVerified, secondFactorWaiver, ...options } = rest;
+    const { method, used } = proofOf(proof);
     const expiry = expiryOf({ ttlMs, expireTime });
     const request = {
-      name: this.#client.name(id),
+      ...this.#login(who, { firstFactorVerified, secondFactorWaiver }),
       result: v1.LoginResult.SUCCESS,
       method,
       ...(used?.case === "password"
@@ -189,23 +186,42 @@ export class Logins {
     return { ...outcomeOf(done), sessionEtag: done.sessionEtag, sessionExpireTime };
   }
 
-  /** Counts a failure towards the realm's lockout. */
-  async failed(id: string, method: string, options: Options = {}): Promise<LoginOutcome> {
-    const request = { method, name: this.#client.name(id), result: v1.LoginResult.FAILURE };
+  /**
+   * Counts a failure towards the realm's lockout. It is a second factor's with
+   * `firstFactorVerified`, or with a record from `pending`.
+   */
+  async failed(
+    who: string | LoginRecord,
+    method: string,
+    { firstFactorVerified, ...options }: Options & Pick<OtherFactors, "firstFactorVerified"> = {},
+  ): Promise<LoginOutcome> {
+    const login = this.#login(who, { firstFactorVerified });
+    const request = { ...login, method, result: v1.LoginResult.FAILURE };
     return outcomeOf(await this.#client.call(recordLogin, request, options));
+  }
+
+  /** The fields that name the account of a login, and its other factors. */
+  #login(who: string | LoginRecord, { firstFactorVerified, secondFactorWaiver }: OtherFactors) {
+    const [id, pending] = typeof who === "object" ? [who.accountId, who.pendingLogin] : [who];
+    const verified = firstFactorVerified
+      ? ({ case: "firstFactorVerified", value: firstFactorVerified } as const)
+      : undefined;
+    const first = pending ? ({ case: "pendingLogin", value: pending.text() } as const) : verified;
+    const otherFactors = first || secondFactorWaiver ? { first, secondFactorWaiver } : undefined;
+    return { name: this.#client.name(id), otherFactors };
   }
 
   async #find(
     who: Partial<Omit<v1.GetLoginRecordRequest, keyof Message>>,
     { only, withAccount, ...options }: LoginOptions,
-  ): Found {
+  ): Promise<LoginRecord> {
     const request = {
       ...who,
       parent: this.#client.realm,
       credentialKinds: only ?? ALL_KINDS,
       readMask: maskOf(withAccount),
     };
-    return recordOf(await this.#client.call(getLoginRecord, request, options));
+    return recordOf(await this.#client.call(getLoginRecord, request, options), who.pendingLogin);
   }
 }
 
@@ -215,38 +231,6 @@ export function maskOf(withAccount: LoginOptions["withAccount"]) {
   return { paths: [...new Set(["account_id", "state", ...withAccount])] };
 }
 
-function outcomeOf({ state, activity }: Pick<v1.RecordLoginResponse, "state" | "activity">) {
-  return {
-    state,
-    isActive: state === v1.AccountState.ACTIVE,
-    activity: {
-      lastSuccess: dateOf(activity?.lastSuccess?.time),
-      lastSuccessMethod: activity?.lastSuccess?.method,
-      lastFailure: dateOf(activity?.lastFailure?.time),
-      lastFailureMethod: activity?.lastFailure?.method,
-      failuresSinceSuccess: Number(activity?.failuresSinceSuccess ?? 0),
-    },
-  };
-}
-
-function recordOf(response: v1.GetLoginRecordResponse): LoginRecord {
-  const credentials = response.credentials.map(credentialOf);
-  const all = <F extends Factor>(kind: F["kind"]) =>
-    credentials.filter((one): one is StoredCredential<F> => one.factor?.kind === kind);
-  const verification = response.matchedIdentifier?.verification?.state;
-  return {
-    ...outcomeOf(response),
-    accountId: idOf(response.name),
-    restrictions: response.restrictions.map((one) => one.code),
-    identifier: response.matchedIdentifier?.value,
-    identifierVerified: verification === v1.VerificationState.VERIFIED,
-    mergedInto: idOf(response.mergedInto) || undefined,
-    account: response.account && accountOf(response.account),
-    sessionStamp: response.sessionStamp,
-    credentials,
-    password: all<Password>("password")[0],
-    passkeys: all<Passkey>("passkey"),
-    totps: all<Totp>("totp"),
-    recoveryCodes: all<RecoveryCodes>("recoveryCodes")[0],
-  };
+function proofOf(proof: Proof | string): Proof {
+  return typeof proof === "string" ? { method: proof, used: undefined } : proof;
 }

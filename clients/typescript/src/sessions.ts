@@ -1,33 +1,36 @@
 // Sessions that the store ends. The library makes each token, and sends only its hash.
 
-import { createHash, randomBytes } from "node:crypto";
-import { types } from "node:util";
 import { create } from "@bufbuild/protobuf";
 import { type Timestamp, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { Options } from "./calls.js";
 import type { Client } from "./client.js";
 import { check } from "./config.js";
-import { absent, Failure, HoldfastError, refusal, SERVER_TOO_OLD, serverTooOld } from "./errors.js";
+import {
+  absent,
+  Failure,
+  HoldfastError,
+  NotFoundError,
+  refusal,
+  SERVER_TOO_OLD,
+  serverTooOld,
+  unless,
+} from "./errors.js";
 import * as v1 from "./gen/v1.js";
 import { ANY_ACCOUNT } from "./items.js";
-import {
-  type CompletedLogin,
-  type CompleteLoginOptions,
-  type LoginOptions,
-  type LoginRecord,
-  maskOf,
-  type Proof,
-} from "./logins.js";
+import { type CompleteLoginOptions, type LoginOptions, maskOf } from "./logins.js";
 import { warn } from "./observe.js";
-import { Secret } from "./secrets.js";
+import type { CompletedLogin, LoginRecord, Proof } from "./records.js";
+import type { Secret } from "./secrets.js";
+import { firstKeyOf, keyOfToken, newToken, type Token, textOf } from "./tokens.js";
 import { type Account, accountOf, contentOf, type Item, itemOf, optionsOf } from "./values.js";
 
-const TOKEN_BYTES = 32;
 /** How long a check waits for its slide. */
 const SLIDE_TIMEOUT_MS = 1_000;
+/** Why the store refuses to go on with a pending login. */
+const LOGIN_ENDED = ["PENDING_LOGIN_NOT_FOUND", "SESSION_STAMP_OUTDATED", "STATE_FORBIDS"];
+const PROOF_SPENT = ["CREDENTIAL_USED", "ETAG_MISMATCH"];
 
-/** Any text, or nothing for a missing cookie. */
-type Token = Secret | string | null | undefined;
+type WithValue = Options & { value?: unknown };
 
 export type BeginOptions = Omit<CompleteLoginOptions, "sessionStamp" | "expireTime">;
 export type CheckOptions = Omit<
@@ -45,6 +48,7 @@ export interface BegunSession {
   /** Give its `text()` to the person, as in a cookie. The store cannot tell it again. */
   readonly token: Secret;
   readonly login: CompletedLogin;
+  readonly accountId: string;
 }
 
 /** A valid session, and its account at the same moment. */
@@ -58,6 +62,12 @@ export interface CheckedSession {
   readonly account: Account | undefined;
   /** As in `ListedSession`. */
   readonly id: string;
+}
+
+export interface RefreshedSession {
+  /** It replaces the old one. */
+  readonly token: Secret;
+  readonly session: CheckedSession;
 }
 
 /** One of a person's devices. Nothing in it lets anyone in. */
@@ -85,8 +95,9 @@ export class Sessions {
    * Records a login and stores its session under a new token, like `logins.complete`.
    *
    * `record` is the one that the login was checked against. The call fails with
-   * SESSION_STAMP_OUTDATED if the account's sessions have ended since it was read. After an unknown
-   * outcome nobody has the token, so the person must log in again.
+   * SESSION_STAMP_OUTDATED if the account's sessions have ended since it was read, and with
+   * SECOND_FACTOR_REQUIRED if a factor is missing. After an unknown outcome nobody has the token,
+   * so the person must log in again.
    */
   async begin(
     record: LoginRecord,
@@ -94,22 +105,46 @@ export class Sessions {
     value: unknown,
     options: BeginOptions = {},
   ): Promise<BegunSession> {
-    const { accountId, sessionStamp } = record;
-    if (!sessionStamp) throw serverTooOld("the login record has no session stamp");
+    const { logins } = this.#client;
     const token = newToken();
+    const terms = { ...optionsOf(options), sessionStamp: record.sessionStamp };
     const key = keyOfToken(token);
-    const login = await this.#client.logins.complete(
-      accountId,
-      proof,
-      this.#collection,
-      key,
-      value,
-      {
-        ...optionsOf(options),
-        sessionStamp,
-      },
-    );
-    return { token, login };
+    const login = await logins.complete(record, proof, this.#collection, key, value, terms);
+    return { token, login, accountId: record.accountId };
+  }
+
+  /**
+   * Begins the session of a token from `logins.pend`, if `verify` proves the second factor.
+   *
+   * Any other result of `verify`, also an exception, counts as a wrong guess. Returns nothing if
+   * the factor is wrong or used, the token has ended, or the account is locked.
+   */
+  async finish(
+    pendingLogin: Token,
+    verify: (record: LoginRecord) => Proof | undefined | PromiseLike<Proof | undefined>,
+    value: unknown,
+    given: Pick<BeginOptions, "ttlMs" | "signal"> = {},
+  ): Promise<BegunSession | undefined> {
+    const { ttlMs, signal } = optionsOf(given);
+    const { logins } = this.#client;
+    const record = await logins.pending(pendingLogin, { signal });
+    if (!record) return undefined;
+    // Without the signal, because a guesser could hang up to keep a guess from being counted.
+    const countGuess = () => logins.failed(record, "second_factor").catch(unless(...LOGIN_ENDED));
+    let proof: Proof | undefined;
+    try {
+      proof = await verify(record);
+      check(!proof || proof.used, "the function of sessions.finish must return a Proof or nothing");
+    } catch (error) {
+      await countGuess();
+      throw error;
+    }
+    const refused = unless(...LOGIN_ENDED, ...PROOF_SPENT);
+    const begun =
+      proof && (await this.begin(record, proof, value, { ttlMs, signal }).catch(refused));
+    if (begun) return begun;
+    await countGuess();
+    return undefined;
   }
 
   /** The session, if it is valid. */
@@ -131,16 +166,9 @@ export class Sessions {
     // No ban would end an item of another collection.
     if (!found.isSession) throw this.#notDeclared();
     // A server that sends no ID would also ignore the `keptSession` of a later request.
-    const id = found.item.session?.id;
-    if (!id) throw serverTooOld("the session has no ID");
+    if (!found.item.session?.id) throw serverTooOld("the session has no ID");
     if (slide) await this.#slide(found.item, found.checkTime).catch(warnOfSlide);
-    return {
-      id,
-      accountId: found.accountId,
-      accountState: found.accountState,
-      item: itemOf(found.item),
-      account: found.account && accountOf(found.account),
-    };
+    return checkedOf(found.item, found);
   }
 
   /** Slides a session if that is due, and updates its item. */
@@ -158,22 +186,55 @@ export class Sessions {
   }
 
   /**
-   * Gives the session a new token, and perhaps a new value. Returns nothing if it has ended.
+   * Checks a refresh token and replaces it, in one call. Returns nothing if it has no session.
    *
-   * The old token is then invalid. After an unknown outcome, the person may have to log in again.
+   * A token that was replaced over ten seconds ago may be stolen. The call then ends the session,
+   * and fails with SESSION_TOKEN_REUSED. After an unknown outcome, the person may have to log in
+   * again.
    */
-  async rotate(
+  async refresh(
     token: Token,
-    { value, ...options }: Options & { value?: unknown } = {},
-  ): Promise<Secret | undefined> {
-    const next = newToken();
+    options: WithValue & Pick<LoginOptions, "withAccount"> = {},
+  ): Promise<RefreshedSession | undefined> {
+    const [next, rotated] = await this.#rotate(token, options);
+    if (!rotated) return undefined;
+    if (!rotated.accountState) throw serverTooOld("the rotation has not returned its session");
+    return rotated.item && { token: next, session: checkedOf(rotated.item, rotated) };
+  }
+
+  /** Like `refresh`, but returns only the new token. It warns of a reuse, and returns nothing. */
+  async rotate(token: Token, options: WithValue = {}): Promise<Secret | undefined> {
+    try {
+      const [next, rotated] = await this.#rotate(token, options);
+      return rotated && next;
+    } catch (error) {
+      if (!(error instanceof NotFoundError && error.reason === "SESSION_TOKEN_REUSED")) throw error;
+      warn(`a session has ended, because an earlier token was reused: ${error}`);
+      return undefined;
+    }
+  }
+
+  async #rotate(
+    token: Token,
+    { value, withAccount, ...options }: WithValue & Pick<LoginOptions, "withAccount">,
+  ): Promise<[Secret, v1.RotateSessionResponse | undefined]> {
+    const firstKey = firstKeyOf(token);
+    const next = newToken(firstKey);
     const request = {
       name: this.#client.name(ANY_ACCOUNT, this.#collection, keyOfToken(token)),
       newKey: keyOfToken(next),
+      firstKey,
       value: value === undefined ? undefined : contentOf(value),
+      readMask: maskOf(withAccount),
     };
     const { rotateSession } = v1.ItemService.method;
-    return (await this.#client.call(rotateSession, request, options).catch(absent)) && next;
+    return [next, await this.#client.call(rotateSession, request, options).catch(absent)];
+  }
+
+  /** Gives the session a new value, and keeps its expiry. False: it has ended. */
+  async save(token: Token, value: unknown, options: Options = {}): Promise<boolean> {
+    const at = [ANY_ACCOUNT, this.#collection, keyOfToken(token)] as const;
+    return (await this.#client.items.replace(...at, value, options)) !== undefined;
   }
 
   /** The sessions of an account, oldest first. */
@@ -205,7 +266,7 @@ export class Sessions {
   /** Ends the account's session with this ID, whichever token it has. False: there is none. */
   async endById(accountId: string, id: string, options: Options = {}): Promise<boolean> {
     const parent = this.#client.name(accountId, this.#collection);
-    const request = { parent, sessionId: typeof id === "string" ? id : "" };
+    const request = { parent, sessionId: textOf(id) };
     return (await this.#client.call(v1.ItemService.method.endSession, request, options)).ended;
   }
 
@@ -228,7 +289,7 @@ export class Sessions {
   async extend(
     token: Token,
     ttlMs: number,
-    { value, ...options }: Options & { value?: unknown } = {},
+    { value, ...options }: WithValue = {},
   ): Promise<boolean> {
     const { items } = this.#client;
     const at = [ANY_ACCOUNT, this.#collection, keyOfToken(token)] as const;
@@ -251,9 +312,9 @@ export class Sessions {
   }
 
   /**
-   * Checks the session, and names it for the option `keep` of a change of credentials. The session
-   * outlives that change. Both calls throw ITEM_NOT_FOUND if it has ended, so a thief cannot
-   * overwrite the owner's reset.
+   * Checks the session, and names it for the option `keep` of a change that ends sessions. The
+   * session outlives that change. Both calls throw ITEM_NOT_FOUND if it has ended, so a thief
+   * cannot overwrite the owner's reset.
    */
   async required(
     token: Token,
@@ -273,8 +334,17 @@ export class Sessions {
   }
 }
 
-function newToken(): Secret {
-  return new Secret(randomBytes(TOKEN_BYTES).toString("base64url"));
+function checkedOf(
+  message: v1.Item,
+  { accountState, account }: Pick<v1.LookupItemResponse, "accountState" | "account">,
+): CheckedSession {
+  return {
+    id: message.session?.id ?? "",
+    accountId: message.name.split("/")[3] ?? "",
+    accountState,
+    item: itemOf(message),
+    account: account && accountOf(account),
+  };
 }
 
 function msOf(time: Timestamp | undefined): number {
@@ -286,13 +356,4 @@ function warnOfSlide(error: unknown): void {
   const isLate =
     error instanceof HoldfastError && ["ETAG_MISMATCH", "ITEM_NOT_FOUND"].includes(error.reason);
   if (!isLate) warn(`a session could not slide; its next check tries again: ${error}`);
-}
-
-/** All libraries derive the same key, so a token works in every language. */
-function keyOfToken(token: Token): string {
-  // A parser of cookies or queries gives whatever a stranger has sent, such as an array.
-  const isToken = token instanceof Secret || typeof token === "string" || types.isUint8Array(token);
-  return createHash("sha256")
-    .update(new Secret(isToken ? token : "").bytes())
-    .digest("hex");
 }

@@ -25,6 +25,14 @@ type Change = MessageInitShape<typeof v1.ItemWriteSchema>["change"];
 type Terms = Expiry & { etag?: string };
 type At = [accountId: string, collection: string, key: string];
 
+export interface PutTerms {
+  ifAbsent?: boolean;
+  /** For a new session: that of its login record. */
+  sessionStamp?: string;
+  /** For a new session of an account that requires a second factor: why it needs none. */
+  secondFactorWaiver?: string;
+}
+
 export interface TransactionResult {
   /** The new etag of the written items, by the ID of their account. */
   readonly itemEtags: Map<string, string>;
@@ -61,10 +69,11 @@ export class Transaction {
     collection: string,
     key: string,
     value: unknown,
-    given: Terms & { ifAbsent?: boolean; sessionStamp?: string } = {},
+    given: Terms & PutTerms = {},
   ): this {
-    const { ifAbsent, sessionStamp, ...terms } = optionsOf(given);
-    this.#write([accountId, collection, key], contentOf(value), terms, sessionStamp);
+    const { ifAbsent, sessionStamp, secondFactorWaiver, ...terms } = optionsOf(given);
+    const session = { sessionStamp, secondFactorWaiver };
+    this.#write([accountId, collection, key], contentOf(value), terms, session);
     return ifAbsent ? this.requireAbsent(accountId, collection, key) : this;
   }
 
@@ -229,7 +238,7 @@ export class Transaction {
     return this;
   }
 
-  #write(at: At, change: Change, terms: Terms, sessionStamp?: string): this {
+  #write(at: At, change: Change, terms: Terms, session?: Omit<PutTerms, "ifAbsent">): this {
     const { etag, ttlMs, expireTime, ...rest } = optionsOf(terms);
     // A misspelled condition or bound would be none.
     check(Object.keys(rest).length === 0, `this step has no option ${Object.keys(rest)}`);
@@ -238,7 +247,7 @@ export class Transaction {
       collection,
       key: keyOf(key),
       change,
-      sessionStamp,
+      ...session,
       ...expiryOf({ ttlMs, expireTime }),
     };
     this.#part(accountId).writes.push(create(v1.ItemWriteSchema, write));

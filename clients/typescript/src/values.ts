@@ -49,7 +49,7 @@ export interface Item {
 export interface OwnedItem {
   readonly accountId: string;
   readonly accountState: v1.AccountState;
-  /** Accept a session only if this is true. */
+  /** False during a lockout, and for what only `includeInactive` finds. */
   readonly isActive: boolean;
   /** JSON shows it as `<secret>`, because a unique key is often a token. */
   readonly item: Item;

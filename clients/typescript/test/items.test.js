@@ -94,8 +94,15 @@ test("a session keeps its expiry, and never comes back", async (t) => {
   await assert.rejects(items.replace(...at, 3, { etag: "" }), /InvalidArgumentError/);
   await items.touch(...at, 2 * HOUR);
   await accounts.restrict("ada", "fraud");
+  assert.equal(await items.lookup("sessions", "hush"), undefined);
+  assert.equal(await items.takeByKey("sessions", "hush"), undefined);
+  assert.equal(
+    (await items.lookup("sessions", "hush", { includeInactive: true }))?.isActive,
+    false,
+  );
+  await accounts.unrestrict("ada", "fraud");
   const taken = await items.takeByKey("sessions", "hush");
-  assert.deepEqual([taken?.isActive, taken?.item.value], [false, 2]);
+  assert.deepEqual([taken?.isActive, taken?.item.value], [true, 2]);
   assert.ok(Number(taken?.item.expireTime) > Number(end));
   assert.equal((await items.replace(...at, 3)) ?? (await items.touch(...at, HOUR)), undefined);
   for (const key of ["hush", "", "x".repeat(999)]) {

@@ -13,7 +13,7 @@ const email = "ada@example.com";
 
 /** @param {import("node:test").TestContext} t */
 async function start(t) {
-  const client = await testClient(t, { purposes: ["news"], uniqueKeys: ["sessions"] });
+  const client = await testClient(t, { purposes: ["news"], uniqueKeys: ["sessions", "cards"] });
   const external = { issuer: "google", subject: "7" };
   await client.accounts.create({ id: "ada", email, external, displayName: "Ada" });
   return client;
@@ -161,7 +161,12 @@ test("a restricted or deleted account is not active", async (t) => {
   assert.ok(message.restrictions[0]?.expireTime);
   const record = await logins.findById("ada");
   assert.deepEqual([record?.isActive, record?.restrictions], [false, ["fraud"]]);
-  assert.equal((await logins.succeeded("ada", "google")).isActive, false);
+  await assert.rejects(logins.succeeded("ada", "google"), /STATE_FORBIDS/);
+  const lengthMs = 60_000;
+  await assert.rejects(accounts.restrict("ada", "fraud", { lengthMs }), /RESTRICTION_WEAKENED/);
+  const shorter = await accounts.restrict("ada", "fraud", { lengthMs, shorten: true });
+  const end = shorter.message.restrictions[0]?.expireTime;
+  assert.ok(end && end.seconds < message.restrictions[0].expireTime.seconds);
   assert.ok((await accounts.unrestrict("ada", "fraud")).isActive);
   await accounts.delete("ada");
   assert.equal((await logins.findById("ada"))?.isActive, false);
@@ -171,6 +176,7 @@ test("a restricted or deleted account is not active", async (t) => {
 test("codes reset a password and change an address", async (t) => {
   const { accounts, codes, items, logins } = await start(t);
   const { SET_PASSWORD, NEW_IDENTIFIER } = v1.CodePurpose;
+  await accounts.verifyIdentifier("ada", email, "email_code");
   const code = await codes.create("ada", SET_PASSWORD, email, { ttlMs: 1_800_000 });
   assert.ok(!`${printed(code)} ${code.value}`.includes(code.value.text()));
   assert.ok(Number(code.expireTime) < Date.now() + 3_600_000);
@@ -179,6 +185,7 @@ test("codes reset a password and change an address", async (t) => {
   const again = codes.redeem("ada", SET_PASSWORD, code.value, { passwordHash: OLD });
   await assert.rejects(again, /VERIFICATION_CODE_USED/);
   const move = await codes.create("ada", NEW_IDENTIFIER, "new@example.com", { replacing: email });
+  assert.equal(move.recipient, "new@example.com");
   await codes.redeem("ada", NEW_IDENTIFIER, move.value);
   const record = await logins.find("new@example.com");
   assert.deepEqual([record?.identifierVerified, record?.password?.factor.hash.text()], [true, NEW]);
@@ -186,6 +193,51 @@ test("codes reset a password and change an address", async (t) => {
   const { message } = await accounts.removeIdentifier("ada", "7", { issuer: "google" });
   const left = message.identifiers.map((one) => `${one.value}:${one.verification?.method}`);
   assert.deepEqual(left, ["new@example.com:email_link", "lovelace:"]);
+});
+
+test("an identifier is replaced and verified", async (t) => {
+  const { accounts, codes } = await start(t);
+  /** @param {import("holdfast-client").Account} account */
+  const emails = ({ message }) =>
+    message.identifiers
+      .filter((one) => !one.issuer)
+      .map((one) => `${one.value}:${one.verification?.method}`);
+  const [old, next] = ["jess@example.com", "new@example.com"];
+  assert.deepEqual(emails(await accounts.replaceIdentifier("ada", email, old)), [`${old}:`]);
+  const other = codes.create("ada", v1.CodePurpose.LOG_IN, "jeß@example.com");
+  await assert.rejects(other, /IDENTIFIER_SPELLING_DIFFERS/);
+  assert.deepEqual(emails(await accounts.verifyIdentifier("ada", old, "call")), [`${old}:call`]);
+  const replaced = await accounts.replaceIdentifier("ada", old, next, { verifiedBy: "pin" });
+  assert.deepEqual(emails(replaced), [`${next}:pin`]);
+});
+
+test("a merge drops a value only if asked", async (t) => {
+  const { accounts } = await start(t);
+  await accounts.create({ id: "bob", attributes: { credit: 5n } });
+  await accounts.create({ id: "eve", attributes: { credit: 100n } });
+  await assert.rejects(accounts.merge("bob", "eve"), /MERGE_CONFLICT/);
+  const survivor = await accounts.merge("bob", "eve", { keepSurvivorValues: true });
+  assert.deepEqual([survivor.id, survivor.attributes], ["bob", { credit: 5n }]);
+});
+
+test("an account is secured in one call", async (t) => {
+  const { accounts, credentials, items } = await start(t);
+  const since = new Date(Date.now() - 3_600_000);
+  await credentials.setPassword("ada", OLD);
+  await accounts.replaceIdentifier("ada", email, "thief@example.com");
+  for (const collection of ["sessions", "cards"]) await items.put("ada", collection, "key", 1);
+  await assert.rejects(accounts.secure("ada", since), /COLLECTION_UNDECIDED/);
+  const { message } = await accounts.secure("ada", since, {
+    owner: [email, { issuer: "google", subject: "7" }],
+    emptyCollections: ["sessions"],
+    keepCollections: ["cards"],
+    caseReference: "case-1",
+  });
+  assert.deepEqual(message.identifiers.map((one) => one.value).sort(), ["7", email]);
+  const restrictions = message.restrictions.map((one) => `${one.code}:${one.caseReference}`);
+  assert.deepEqual([restrictions, await credentials.list("ada")], [["takeover:case-1"], []]);
+  assert.equal(await items.get("ada", "sessions", "key"), undefined);
+  assert.ok(await items.get("ada", "cards", "key"));
 });
 
 test("consent has a history and a key", async (t) => {

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
+import { once } from "node:events";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { format, inspect } from "node:util";
@@ -54,11 +55,14 @@ test("a session begins, is extended and ends", async (t) => {
   assert.ok(!format("%o %j %s", all, all, inspect(all, { depth: null })).includes(token));
   assert.equal(await app.check(token), undefined);
 
+  assert.equal(await web.save(token, { n: 2 }), true);
+  const saved = (await web.check(token))?.item;
+  assert.deepEqual([saved?.value, saved?.expireTime], [{ n: 2 }, first?.item.expireTime]);
   assert.equal(await web.extend(token, DAY_MS), true);
   const second = await web.check(begun.token, { withAccount: ["display_name"] });
   assert.deepEqual(
     [second?.item.value, second?.account?.displayName, second?.account?.attributes],
-    [{ n: 1 }, "Ada", {}],
+    [{ n: 2 }, "Ada", {}],
   );
   assert.ok(Number(second?.item.expireTime) > Date.now() + DAY_MS / 2);
   assert.equal(await web.extend(token, DAY_MS, { value: null }), true);
@@ -68,6 +72,7 @@ test("a session begins, is extended and ends", async (t) => {
   await web.end(token);
   await web.end(token);
   assert.equal(await web.extend(token, DAY_MS, { value: 2 }), false);
+  assert.equal(await web.save(token, 2), false);
   assert.equal(await web.check(token), undefined);
 });
 
@@ -81,11 +86,20 @@ test("each step is one call", async (t) => {
   const { token } = await web.begin(record, "google", Uint8Array.of(255));
   assert.deepEqual((await web.check(token, { withAccount: true }))?.item.value, Uint8Array.of(255));
   await web.extend(token, DAY_MS);
-  await web.end(token);
+  await web.save(token, 1);
+  await web.end((await web.refresh(token, { withAccount: true }))?.token);
   await web.endEverywhere("ada");
   assert.deepEqual(
     methods.map((one) => one.split("/").at(-1)),
-    ["CompleteLogin", "LookupItem", "UpdateItem", "DeleteItem", "EndSessions"],
+    [
+      "CompleteLogin",
+      "LookupItem",
+      "UpdateItem",
+      "UpdateItem",
+      "RotateSession",
+      "DeleteItem",
+      "EndSessions",
+    ],
   );
 });
 
@@ -95,6 +109,7 @@ test("any cookie is no session", async (t) => {
   for (const cookie of [undefined, null, "", "a/b", "\0", "\ud800", "x".repeat(5e6), stolenKey]) {
     assert.equal(await web.check(cookie), undefined);
     assert.equal(await web.extend(cookie, DAY_MS), false);
+    assert.deepEqual([await web.refresh(cookie), await web.save(cookie, 1)], [undefined, false]);
     await web.end(cookie);
   }
   // @ts-expect-error: JavaScript can pass it all the same.
@@ -208,30 +223,73 @@ test("a rehash ends nothing", async (t) => {
 });
 
 test("an older server is refused", async (t) => {
-  const { client, web, read, logIn } = await start(t);
-  const [token, withoutStamp] = [await logIn(), { ...(await read()), sessionStamp: "" }];
+  const { client, web, logIn } = await start(t);
+  const token = await logIn();
   const call = client.call.bind(client);
   /** @type {string[]} */
   const sent = [];
   /** @type {(method: any, request: any) => Promise<any>} */
-  const withoutSessionIds = async (method, request) => {
+  const withoutNewFields = async (method, request) => {
     sent.push(method.name);
     /** @type {any} */
     const response = await call(method, request);
-    response.item.session = undefined;
-    return response;
+    if (method.name === "RotateSession") return { etag: response.etag };
+    if (response.item) response.item.session = undefined;
+    return { ...response, secondFactorRequired: undefined };
   };
-  client.call = withoutSessionIds;
+  client.call = withoutNewFields;
   for (const step of [
-    () => web.begin(withoutStamp, "google", 1),
-    () => client.credentials.rehash(withoutStamp, NEW),
+    () => client.logins.find(email),
     () => web.check(token, { slide: true }),
     () => web.endOthers(token),
     () => web.required(token),
+    () => web.refresh(token),
   ]) {
     await assert.rejects(step, /older than this library; upgrade the servers first/);
   }
-  assert.deepEqual(sent, ["LookupItem", "LookupItem", "LookupItem"]);
+  assert.deepEqual(sent, ["GetLoginRecord", ...Array(3).fill("LookupItem"), "RotateSession"]);
+});
+
+test("a reused token ends its session", async (t) => {
+  const { client, web, read, logIn } = await start(t);
+  await client.items.put("ada", "web", KEY, 1, { sessionStamp: (await read()).sessionStamp });
+  const [tokens, withName] = [[TOKEN], { withAccount: ["display_name"] }];
+  while (tokens.length < 4) {
+    const { token, session } = (await web.refresh(tokens.at(-1), withName)) ?? assert.fail();
+    assert.match(token.text(), new RegExp(`^${KEY}\\.[\\w-]{43}$`));
+    assert.deepEqual([session.accountId, session], ["ada", await web.check(token, withName)]);
+    tokens.push(token.text());
+  }
+  // Two tabs may race.
+  assert.equal(await web.refresh(tokens.at(-2)), undefined);
+  assert.ok(await web.check(tokens.at(-1)));
+  const other = await logIn();
+  const rotated = await web.rotate(other);
+  await sleep(10_500);
+  await assert.rejects(web.refresh(tokens[1]), { reason: "SESSION_TOKEN_REUSED" });
+  assert.equal(await web.check(tokens.at(-1)), undefined);
+  assert.ok(await web.check(rotated));
+  const warned = once(process, "warning");
+  assert.deepEqual([await web.rotate(other), await web.check(rotated)], [undefined, undefined]);
+  assert.match(String(await warned), /was reused/);
+});
+
+test("unlinking and enrolling keep one session", async (t) => {
+  const { client, web, logIn } = await start(t);
+  const { accounts, credentials } = client;
+  const [own, issuer] = [await logIn(), "google"];
+  await accounts.addIdentifier("ada", "7", { issuer });
+  const [keep, app] = [await web.required(own), Factor.totp(Buffer.from("hush".repeat(5)))];
+  for (const change of [
+    () => accounts.replaceIdentifier("ada", "7", "8", { issuer, keep }),
+    () => accounts.removeIdentifier("ada", "8", { issuer, keep }),
+    () => credentials.add("ada", app, { endSessions: true, keep }),
+  ]) {
+    const other = await logIn();
+    await change();
+    assert.ok(await web.check(own));
+    assert.equal(await web.check(other), undefined);
+  }
 });
 
 test("devices are listed, rotated and ended", async (t) => {

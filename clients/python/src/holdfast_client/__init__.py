@@ -27,10 +27,10 @@ from ._errors import (
 from ._factors import Factor, Passkey, Password, RecoveryCode, RecoveryCodes, StoredCredential, Totp
 from ._items import ANY_ACCOUNT, NO_ACCOUNT
 from ._json import JsonText
-from ._logins import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof
 from ._observe import Attempt
+from ._records import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof
 from ._secrets import Secret
-from ._sessions import AsyncSessions, BegunSession, CheckedSession, ListedSession
+from ._sessions import AsyncSessions, BegunSession, CheckedSession, ListedSession, RefreshedSession
 from ._transaction import NEW_ACCOUNT, AsyncTransaction, TransactionResult
 from ._values import Account, Item, OwnedItem, Value
 
@@ -72,6 +72,7 @@ __all__ = [
     "Proof",
     "RecoveryCode",
     "RecoveryCodes",
+    "RefreshedSession",
     "Secret",
     "Sessions",
     "StoredCredential",

@@ -1,7 +1,7 @@
 """The typed calls for accounts."""
 
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, Unpack
 
 from . import v1
@@ -9,7 +9,7 @@ from ._calls import Options
 from ._edit import Edit
 from ._errors import ConflictError
 from ._typed import Rounds, Typed, awaited, found
-from ._values import Account, Value, new_account, reference_to
+from ._values import Account, Value, new_account, reference_to, verification_by, zoned
 
 
 class AsyncAccounts(Typed):
@@ -87,30 +87,126 @@ class AsyncAccounts(Typed):
         return await self._change(v1.UndeleteAccountRequest(name=self._client.name(id)), options)
 
     async def restrict(
-        self, id: str, code: str, length: timedelta | None = None, **options: Unpack[Options]
+        self,
+        id: str,
+        code: str,
+        length: timedelta | None = None,
+        *,
+        shorten: bool = False,
+        **options: Unpack[Options],
     ) -> Account:
-        """Suspends an account for this long, or until `unrestrict`."""
-        request = v1.AddRestrictionRequest(name=self._client.name(id), code=code, duration=length)
+        """Suspends an account for this long, or until `unrestrict`.
+
+        Only with `shorten` may that end earlier than the account's restriction with this code.
+        """
+        request = v1.AddRestrictionRequest(
+            name=self._client.name(id), code=code, duration=length, shorten=shorten
+        )
         return await self._change(request, options)
 
     async def unrestrict(self, id: str, code: str, **options: Unpack[Options]) -> Account:
         request = v1.RemoveRestrictionRequest(name=self._client.name(id), code=code)
         return await self._change(request, options)
 
+    async def secure(
+        self,
+        id: str,
+        since: datetime,
+        *,
+        owner: Sequence[str | tuple[str, str]] = (),
+        empty_collections: Sequence[str] = (),
+        keep_collections: Sequence[str] = (),
+        case_reference: str = "",
+        **options: Unpack[Options],
+    ) -> Account:
+        """Takes an account back from an intruder who got in after `since`, as one change.
+
+        It restricts the account with `takeover`, and ends its sessions, codes, credentials, tokens
+        and newer identifiers. The account keeps or regains those in `owner`, where a pair is the
+        issuer and the subject of a social login. COLLECTION_UNDECIDED names the collections that
+        must be in `empty_collections` or `keep_collections`.
+        """
+        if any(isinstance(one, str) for one in (owner, empty_collections, keep_collections)):
+            raise TypeError("owner, empty_collections and keep_collections must be lists")
+        request = v1.SecureAccountRequest(
+            name=self._client.name(id),
+            since_time=zoned("since", since),
+            owner_identifiers=[
+                reference_to(one) if isinstance(one, str) else reference_to(one[1], one[0])
+                for one in owner
+            ],
+            empty_collections=empty_collections,
+            keep_collections=keep_collections,
+            case_reference=case_reference,
+        )
+        return await self._change(request, options)
+
+    async def merge(
+        self,
+        id: str,
+        other_id: str,
+        *,
+        keep_survivor_values: bool = False,
+        **options: Unpack[Options],
+    ) -> Account:
+        """Merges the other account into this one, the survivor.
+
+        If both have a value for a key, it needs `keep_survivor_values`, or fails with
+        MERGE_CONFLICT.
+        """
+        request = v1.MergeAccountsRequest(
+            name=self._client.name(id),
+            merged_account=self._client.name(other_id),
+            keep_survivor_values=keep_survivor_values,
+        )
+        return await self._change(request, options)
+
     async def add_identifier(
         self, id: str, value: str, *, issuer: str | None = None, **options: Unpack[Options]
     ) -> Account:
         """Adds an unverified identifier. With an `issuer`, it is the subject of a social login."""
-        new = v1.Identifier(kind=reference_to(value, issuer).kind, issuer=issuer, value=value)
-        request = v1.ChangeIdentifiersRequest(name=self._client.name(id), changes=[{"add": new}])
-        return await self._change(request, options)
+        change = v1.IdentifierChange(add=_identifier(value, issuer, None))
+        return await self._change_identifier(id, change, None, options)
+
+    async def replace_identifier(
+        self,
+        id: str,
+        old: str,
+        new: str,
+        *,
+        issuer: str | None = None,
+        verified_by: str | None = None,
+        keep: v1.KeptSession | None = None,
+        **options: Unpack[Options],
+    ) -> Account:
+        """Replaces an identifier by one of its kind. `keep` is as in `remove_identifier`.
+
+        `verified_by` says how the person has proved control of the new one, such as `email_code`.
+        """
+        both = v1.IdentifierReplacement(
+            old_identifier=reference_to(old, issuer),
+            new_identifier=_identifier(new, issuer, verified_by),
+        )
+        return await self._change_identifier(id, v1.IdentifierChange(replace=both), keep, options)
+
+    async def verify_identifier(
+        self, id: str, value: str, method: str, **options: Unpack[Options]
+    ) -> Account:
+        """Records that the person has proved control of this spelling of an identifier."""
+        return await self.replace_identifier(id, value, value, verified_by=method, **options)
 
     async def remove_identifier(
-        self, id: str, value: str, *, issuer: str | None = None, **options: Unpack[Options]
+        self,
+        id: str,
+        value: str,
+        *,
+        issuer: str | None = None,
+        keep: v1.KeptSession | None = None,
+        **options: Unpack[Options],
     ) -> Account:
-        old = reference_to(value, issuer)
-        request = v1.ChangeIdentifiersRequest(name=self._client.name(id), changes=[{"remove": old}])
-        return await self._change(request, options)
+        """Removing a social login ends the account's sessions, except `keep`."""
+        change = v1.IdentifierChange(remove=reference_to(value, issuer))
+        return await self._change_identifier(id, change, keep, options)
 
     async def list(
         self,
@@ -126,8 +222,21 @@ class AsyncAccounts(Typed):
             for account in page.accounts:
                 yield Account.of(account)
 
+    async def _change_identifier(
+        self, id: str, change: v1.IdentifierChange, keep: v1.KeptSession | None, options: Options
+    ) -> Account:
+        request = v1.ChangeIdentifiersRequest(
+            name=self._client.name(id), changes=[change], kept_session=keep
+        )
+        return await self._change(request, options)
+
     async def _change(self, request: Any, options: Options) -> Account:
         return Account.of((await self._client.call(request, **options)).account)
+
+
+def _identifier(value: str, issuer: str | None, verified_by: str | None) -> v1.Identifier:
+    kind, proof = reference_to(value, issuer).kind, verification_by(verified_by)
+    return v1.Identifier(kind=kind, issuer=issuer, value=value, verification=proof)
 
 
 class AccountUpdate(Rounds):

@@ -6,6 +6,7 @@ The calls of all threads meet on that loop, and so share batches.
 import functools
 import os
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from datetime import timedelta
 from typing import Any, Concatenate, Self, Unpack
 
 from . import _process, v1
@@ -19,8 +20,9 @@ from ._credentials import AsyncCredentials
 from ._items import AsyncItems, ItemUpdate
 from ._logins import AsyncLogins
 from ._observe import current_trace, given_trace
-from ._secrets import Secret
-from ._sessions import AsyncSessions
+from ._records import LoginRecord, Proof
+from ._sessions import AsyncSessions, BegunSession
+from ._tokens import Token
 from ._transaction import Steps, TransactionResult
 from ._values import Account, Item
 
@@ -87,7 +89,11 @@ class Accounts(_Blocking):
     undelete = _blocking(AsyncAccounts.undelete)
     restrict = _blocking(AsyncAccounts.restrict)
     unrestrict = _blocking(AsyncAccounts.unrestrict)
+    secure = _blocking(AsyncAccounts.secure)
+    merge = _blocking(AsyncAccounts.merge)
     add_identifier = _blocking(AsyncAccounts.add_identifier)
+    replace_identifier = _blocking(AsyncAccounts.replace_identifier)
+    verify_identifier = _blocking(AsyncAccounts.verify_identifier)
     remove_identifier = _blocking(AsyncAccounts.remove_identifier)
     list = _iterating(AsyncAccounts.list)
 
@@ -153,6 +159,9 @@ class Logins(_Blocking):
     find_by_id = _blocking(AsyncLogins.find_by_id)
     find_by_passkey = _blocking(AsyncLogins.find_by_passkey)
     find_external = _blocking(AsyncLogins.find_external)
+    redeem = _blocking(AsyncLogins.redeem)
+    pend = _blocking(AsyncLogins.pend)
+    pending = _blocking(AsyncLogins.pending)
     succeeded = _blocking(AsyncLogins.succeeded)
     complete = _blocking(AsyncLogins.complete)
     failed = _blocking(AsyncLogins.failed)
@@ -166,6 +175,8 @@ class Sessions(_Blocking):
     begin = _blocking(AsyncSessions.begin)
     check = _blocking(AsyncSessions.check)
     extend = _blocking(AsyncSessions.extend)
+    save = _blocking(AsyncSessions.save)
+    refresh = _blocking(AsyncSessions.refresh)
     rotate = _blocking(AsyncSessions.rotate)
     list = _blocking(AsyncSessions.list)
     end = _blocking(AsyncSessions.end)
@@ -174,7 +185,31 @@ class Sessions(_Blocking):
     end_everywhere = _blocking(AsyncSessions.end_everywhere)
     required = _blocking(AsyncSessions.required)
 
-    def kept(self, token: Secret | str | None) -> v1.KeptSession:
+    def finish(
+        self,
+        pending_login: Token,
+        check: Callable[[LoginRecord], Proof | None],
+        value: Any,
+        *,
+        ttl: timedelta | None = None,
+    ) -> BegunSession | None:
+        """Begins the session of a token from `logins.pend`, if `check` proves the second factor.
+
+        Any other result of `check`, also an exception, counts as a wrong guess. None: the factor is
+        wrong or used, the token has ended, or the account is locked. `check` runs on the caller's
+        thread, and may use the client.
+        """
+        inner = self._inner
+        if not (record := self._wait(lambda: inner._client.logins.pending(pending_login))):
+            return None
+        try:
+            proof = check(record)
+        except Exception:
+            self._wait(lambda: inner._count_guess(record))
+            raise
+        return self._wait(lambda: inner._finish(record, proof, value, ttl))
+
+    def kept(self, token: Token) -> v1.KeptSession:
         """Like `required` without a call, but the change works even if the session has ended."""
         return self._inner.kept(token)
 

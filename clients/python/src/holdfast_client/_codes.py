@@ -17,6 +17,8 @@ _METHODS = {v1.IDENTIFIER_KIND_EMAIL: "email_link", v1.IDENTIFIER_KIND_PHONE: "s
 class Code:
     value: Secret
     expire_time: datetime | None
+    recipient: str = ""
+    """Where to send it: the identifier as it is stored, or the new one that the code adds."""
 
 
 class AsyncCodes(Typed):
@@ -31,10 +33,11 @@ class AsyncCodes(Typed):
         sent_by: str | None = None,
         **options: Unpack[Options],
     ) -> Code:
-        """Creates a code, which the application sends to the identifier. By default it lasts a day.
+        """Creates a code to send to its `recipient`. By default it lasts a day.
 
         With NEW_IDENTIFIER, `replacing` names the old one. `sent_by` becomes the method of the
-        verification, in place of `email_link`, `sms_link` or `link`.
+        verification, in place of `email_link`, `sms_link` or `link`. Another spelling of the
+        account's address may be another mailbox, and fails with IDENTIFIER_SPELLING_DIFFERS.
         """
         reference = reference_to(identifier)
         request = v1.CreateVerificationCodeRequest(
@@ -46,7 +49,7 @@ class AsyncCodes(Typed):
             ttl=ttl,
         )
         response = await self._client.call(request, **options)
-        return Code(Secret(response.code), time_of(response, "expire_time"))
+        return Code(Secret(response.code), time_of(response, "expire_time"), response.recipient)
 
     async def redeem(
         self,
@@ -57,7 +60,10 @@ class AsyncCodes(Typed):
         password_hash: Secret | str | None = None,
         **options: Unpack[Options],
     ) -> Account:
-        """Uses the code up, verifies its identifier and carries out its purpose, in one change."""
+        """Uses the code up, verifies its identifier and carries out its purpose, in one change.
+
+        For a magic link, use `logins.redeem`.
+        """
         request = v1.RedeemVerificationCodeRequest(
             name=self._client.name(id), purpose=purpose, code=Secret(code).text()
         )

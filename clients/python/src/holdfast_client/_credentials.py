@@ -4,9 +4,9 @@ from typing import Any, Unpack
 
 from . import v1
 from ._calls import Call, Options
-from ._errors import HoldfastError, server_too_old
+from ._errors import HoldfastError
 from ._factors import Factor, Password, StoredCredential, credential_of, message_of
-from ._logins import LoginRecord
+from ._records import LoginRecord
 from ._secrets import Secret
 from ._typed import Rounds, Typed
 
@@ -24,25 +24,17 @@ class AsyncCredentials(Typed):
         factor: Factor,
         *,
         display_name: str = "",
+        end_sessions: bool = False,
         keep: v1.KeptSession | None = None,
         **options: Unpack[Options],
     ) -> str:
-        """Returns the ID of the new credential."""
-        credential = message_of(factor, display_name)
-        return await self._add(id, credential, options, keep=keep, end_sessions=False)
+        """Returns the ID of the new credential.
 
-    async def _add(
-        self,
-        id: str,
-        credential: v1.Credential,
-        options: Options,
-        *,
-        keep: v1.KeptSession | None,
-        end_sessions: bool,
-    ) -> str:
+        `end_sessions` ends the account's sessions except `keep`, as when a person enrolls TOTP.
+        """
         request = v1.AddCredentialRequest(
             name=self._client.name(id),
-            credential=credential,
+            credential=message_of(factor, display_name),
             kept_session=keep,
             end_sessions=end_sessions,
         )
@@ -73,9 +65,6 @@ class AsyncCredentials(Typed):
         """
         if not (old := record.password):
             raise ValueError("the login record has no password")
-        if not record.session_stamp:
-            # Such a server would ignore `same_password`.
-            raise server_too_old("the login record has no session stamp")
         new = message_of(Password(hash), old.display_name)
         await self._replace(record.account_id, old.id, old.etag, new, options, same_password=True)
 
@@ -124,8 +113,7 @@ class AsyncCredentials(Typed):
                     new = message_of(password, old[0].display_name)
                     await self._replace(id, old[0].id, "", new, rounds.options, kept_session=keep)
                 else:
-                    new = message_of(password, "")
-                    await self._add(id, new, rounds.options, keep=keep, end_sessions=True)
+                    await self.add(id, password, end_sessions=True, keep=keep, **rounds.options)
                 return
             except HoldfastError as error:
                 await rounds.again_after(error, "CREDENTIAL_EXISTS", "CREDENTIAL_NOT_FOUND")

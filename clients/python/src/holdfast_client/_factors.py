@@ -70,6 +70,8 @@ class Passkey:
     rp_id: str = ""
     attestation_object: bytes = field(default=b"", repr=False)
     attestation_client_data_json: bytes = field(default=b"", repr=False)
+    second_factor: bool = False
+    """Makes its account require a second factor."""
 
 
 Factor = Password | Totp | RecoveryCodes | Passkey

@@ -29,11 +29,22 @@ class AsyncItems(Typed):
         return Item.of(response.item) if response else None
 
     async def lookup(
-        self, collection: str, key: str, **options: Unpack[Options]
+        self,
+        collection: str,
+        key: str,
+        *,
+        include_inactive: bool = False,
+        **options: Unpack[Options],
     ) -> OwnedItem | None:
-        """Finds an item in a collection with unique keys. A malformed key finds nothing."""
+        """Finds an item in a collection with unique keys. A malformed key finds nothing.
+
+        So does the key of a banned or deleted account, except with `include_inactive`.
+        """
         request = v1.LookupItemRequest(
-            parent=self._client.realm, collection=collection, key=key_of(key)
+            parent=self._client.realm,
+            collection=collection,
+            key=key_of(key),
+            include_inactive=include_inactive,
         )
         return _owned(await found(self._client.call(request, **options), "key"))
 
@@ -49,12 +60,14 @@ class AsyncItems(Typed):
         etag: str | None = None,
         if_absent: bool = False,
         session_stamp: str = "",
+        second_factor_waiver: str = "",
         **options: Unpack[Options],
     ) -> str:
         """Stores bytes as they are, and any other value as JSON. Returns the new etag.
 
         A value that JSON cannot keep is refused. The item expires as this call or the collection
-        says, whatever expiry it had before. A new session needs its login record's `session_stamp`.
+        says, whatever expiry it had before. A new session needs its login record's `session_stamp`,
+        and a `second_factor_waiver` if its account requires a second factor.
         """
         write = self._client.transaction()
         write.put(
@@ -67,6 +80,7 @@ class AsyncItems(Typed):
             etag=etag,
             if_absent=if_absent,
             session_stamp=session_stamp,
+            second_factor_waiver=second_factor_waiver,
         )
         return (await write.commit(**options)).item_etags[account_id]
 

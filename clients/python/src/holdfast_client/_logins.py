@@ -1,26 +1,21 @@
 """The typed calls of a login: one reads all that it needs, and one records its result."""
 
-import operator
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import replace
 from datetime import datetime, timedelta
-from typing import Any, Self, Unpack, cast
+from typing import Any, Unpack, cast
 
 from . import v1
 from ._calls import Options
-from ._factors import (
-    Factor,
-    Passkey,
-    Password,
-    RecoveryCodes,
-    StoredCredential,
-    Totp,
-    credential_of,
-)
-from ._typed import Typed, found
-from ._values import Account, content_of, expiry_of, id_of, key_of, time_of
+from ._factors import Password, StoredCredential
+from ._records import CompletedLogin, LastLogins, LoginOutcome, LoginRecord, Proof, record_of
+from ._secrets import Secret
+from ._tokens import Token, text_of
+from ._typed import Typed, found, unless
+from ._values import content_of, expiry_of, key_of, time_of, zoned
 
 _ALL_KINDS = [name for name, number in v1.CredentialKind.items() if number]
+_PENDING_LOGIN_CHARS_MAX = 512
 
 
 class LoginOptions(Options, total=False):
@@ -28,114 +23,6 @@ class LoginOptions(Options, total=False):
     """The kinds of credential to read. By default all."""
     with_account: bool | Sequence[str]
     """Also reads the account, or these fields of it."""
-
-
-@dataclass(frozen=True)
-class LastLogins:
-    last_success: datetime | None
-    last_success_method: str | None
-    last_failure: datetime | None
-    last_failure_method: str | None
-    failures_since_success: int
-
-    @classmethod
-    def of(cls, message: v1.LoginActivity) -> Self:
-        success, failure = message.last_success, message.last_failure
-        return cls(
-            time_of(success, "time"),
-            success.method or None,
-            time_of(failure, "time"),
-            failure.method or None,
-            message.failures_since_success,
-        )
-
-
-@dataclass(frozen=True)
-class LoginOutcome:
-    state: v1.AccountState
-    activity: LastLogins
-
-    @property
-    def is_active(self) -> bool:
-        """Let the person in only if this is true."""
-        return self.state == v1.ACCOUNT_STATE_ACTIVE
-
-
-@dataclass(frozen=True)
-class CompletedLogin(LoginOutcome):
-    """A login whose session is stored."""
-
-    session_etag: str
-    session_expire_time: datetime | None
-
-
-@dataclass(frozen=True)
-class LoginRecord(LoginOutcome):
-    """An account's state and its credentials with their secrets, as of one moment."""
-
-    account_id: str
-    restrictions: list[str]
-    identifier: str | None
-    """As it is stored. Send codes there, because the typed spelling may be a stranger's mailbox."""
-    identifier_verified: bool
-    merged_into: str | None
-    credentials: list[StoredCredential[Factor | None]]
-    account: Account | None
-    session_stamp: str = ""
-    """Changes whenever the account's sessions end."""
-
-    @property
-    def password(self) -> StoredCredential[Password] | None:
-        return next(iter(self._all(Password)), None)
-
-    @property
-    def passkeys(self) -> list[StoredCredential[Passkey]]:
-        return self._all(Passkey)
-
-    @property
-    def totps(self) -> list[StoredCredential[Totp]]:
-        return self._all(Totp)
-
-    @property
-    def recovery_codes(self) -> StoredCredential[RecoveryCodes] | None:
-        return next(iter(self._all(RecoveryCodes)), None)
-
-    def _all(self, kind: type) -> list[StoredCredential[Any]]:
-        return [one for one in self.credentials if isinstance(one.factor, kind)]
-
-
-class Proof:
-    """What a login has used. The login fails if the credential was replaced since it was read."""
-
-    def __init__(self, method: str, used: StoredCredential[Factor], **facts: object) -> None:
-        self.method = method
-        self._use = {"credential_id": used.id, "etag": used.etag, **facts}
-
-    @classmethod
-    def password(cls, used: StoredCredential[Password]) -> Self:
-        return cls("password", used)
-
-    @classmethod
-    def totp(cls, used: StoredCredential[Totp], time_step: int) -> Self:
-        """The step whose code matched: seconds since 1970, divided by the period."""
-        return cls("totp", used, time_step=time_step)
-
-    @classmethod
-    def recovery_code(cls, used: StoredCredential[RecoveryCodes], index: int) -> Self:
-        # A node would take None for the first code.
-        return cls("recovery_code", used, index=operator.index(index))
-
-    @classmethod
-    def passkey(
-        cls,
-        used: StoredCredential[Passkey],
-        sign_count: int,
-        *,
-        user_verified: bool = False,
-        backup_state: bool | None = None,
-    ) -> Self:
-        flags = {"user_verified": user_verified, "backup_state": backup_state}
-        return cls("passkey", used, sign_count=sign_count, **flags)
 
 
 def paths_of(with_account: bool | Sequence[str]) -> list[str]:
@@ -152,7 +39,13 @@ def _fields_of(proof: Proof | str) -> dict[str, Any]:
 
 
 class AsyncLogins(Typed):
-    """The calls of a login service. They need the role `login`."""
+    """The calls of a login service. They need the role `login`.
+
+    A login's `id` is that of its account, or its login record. If the account requires a second
+    factor, a login fails with SECOND_FACTOR_REQUIRED unless it has that factor's proof, and one of
+    `password`, `first_factor_verified` and a record from `pending`. A `second_factor_waiver` says
+    why the login needs none, such as `trusted_device`.
+    """
 
     async def find(self, typed: str, **options: Unpack[LoginOptions]) -> LoginRecord | None:
         """Finds an email address, a phone number or a user name. Returns None if no account has
@@ -177,18 +70,83 @@ class AsyncLogins(Typed):
             options, "identifier", identifier=subject, issuer=issuer, identifier_kind=kind
         )
 
+    async def redeem(
+        self,
+        id: str,
+        code: Secret | str,
+        *,
+        purpose: v1.CodePurpose = v1.CODE_PURPOSE_LOG_IN,
+        **options: Unpack[LoginOptions],
+    ) -> LoginRecord:
+        """Uses up the code of a magic link, which is a first factor. Go on as after a password.
+
+        The record has the session stamp of the redemption, so it begins no session if the account's
+        sessions have ended since. The errors are those of `codes.redeem`.
+        """
+        if purpose not in (v1.CODE_PURPOSE_LOG_IN, v1.CODE_PURPOSE_RETURN):
+            raise ValueError("only a code for LOG_IN or RETURN lets a person in")
+        name = self._client.name(id)
+        read = self._request(options, name=name)
+        redemption = v1.RedeemVerificationCodeRequest(
+            name=name, purpose=purpose, code=text_of(code), read_mask={"paths": ["state"]}
+        )
+        redeemed = await self._client.call(redemption, **cast(Options, options))
+        limit: Options = {"timeout": options["timeout"]} if "timeout" in options else {}
+        record = record_of(await self._client.call(read, **limit))
+        return replace(record, session_stamp=redeemed.session_stamp)
+
+    async def pend(
+        self, record: LoginRecord, proof: Proof | str, **options: Unpack[Options]
+    ) -> Secret:
+        """After a right first factor: a token to keep with the browser for `sessions.finish`.
+
+        It is no session. It ends after five minutes, with the account's sessions, or with a login.
+        """
+        if isinstance(proof, Proof) and proof.method != "password":
+            raise ValueError("a code or a passkey is no first factor: give its proof to a login")
+        request = v1.BeginLoginRequest(
+            name=self._client.name(record.account_id),
+            method=proof if isinstance(proof, str) else proof.method,
+            session_stamp=record.session_stamp,
+        )
+        return Secret((await self._client.call(request, **options)).pending_login)
+
+    async def pending(self, token: Token, **options: Unpack[LoginOptions]) -> LoginRecord | None:
+        """The record for a token of `pend`. None if that has ended, or the account is locked."""
+        if not 0 < len(text := text_of(token)) <= _PENDING_LOGIN_CHARS_MAX:
+            return None
+        record = self._find(options, "", pending_login=text)
+        return await unless(record, "PENDING_LOGIN_NOT_FOUND", "STATE_FORBIDS")
+
     async def succeeded(
-        self, id: str, proof: Proof | str, **options: Unpack[Options]
+        self,
+        id: str | LoginRecord,
+        proof: Proof | str,
+        *,
+        first_factor_verified: bool = False,
+        second_factor_waiver: str = "",
+        time: datetime | None = None,
+        is_past: bool = False,
+        **options: Unpack[Options],
     ) -> LoginOutcome:
         """Records a login with a proof, or with a method such as `google` that has none.
 
-        It fails with CREDENTIAL_USED or ETAG_MISMATCH if the proof is spent or outdated.
+        It fails with CREDENTIAL_USED or ETAG_MISMATCH if the proof is spent or outdated, and with
+        STATE_FORBIDS unless the account is active. With `is_past` and its `time`, the login is only
+        history, and needs neither an active account nor a second factor.
         """
-        return await self._record(id, options, result=v1.LOGIN_RESULT_SUCCESS, **_fields_of(proof))
+        request = v1.RecordLoginRequest(
+            result=v1.LOGIN_RESULT_SUCCESS,
+            time=zoned("time", time),
+            is_past=is_past,
+            **self._login(id, first_factor_verified, second_factor_waiver),
+            **_fields_of(proof),
+        )
+        return await self._record(request, options)
 
     async def complete(
         self,
-        id: str,
+        id: str | LoginRecord,
         proof: Proof | str,
         collection: str,
         key: str,
@@ -198,21 +156,22 @@ class AsyncLogins(Typed):
         ttl: timedelta | None = None,
         expire_time: datetime | None = None,
         session_stamp: str = "",
+        first_factor_verified: bool = False,
+        second_factor_waiver: str = "",
         **options: Unpack[Options],
     ) -> CompletedLogin:
         """Records a login like `succeeded`, and stores its session like `items.put`, as one change.
 
         `password` is the one that matched beside another factor. The call fails if it has changed.
-        It fails with STATE_FORBIDS unless the account is active. A collection of sessions needs
-        the record's `session_stamp`.
+        A collection of sessions needs the record's `session_stamp`.
         """
         beside = _fields_of(Proof.password(password)) if password else {}
         session = content_of(value) | expiry_of(ttl, expire_time)
         session["session_stamp"] = session_stamp
         request = v1.CompleteLoginRequest(
-            name=self._client.name(id),
             result=v1.LOGIN_RESULT_SUCCESS,
             session=v1.LoginSession(collection=collection, key=key_of(key), **session),
+            **self._login(id, first_factor_verified, second_factor_waiver),
             **beside | _fields_of(proof),
         )
         response = await self._client.call(request, **options)
@@ -223,33 +182,47 @@ class AsyncLogins(Typed):
             time_of(response, "session_expire_time"),
         )
 
-    async def failed(self, id: str, method: str, **options: Unpack[Options]) -> LoginOutcome:
-        """Counts a failure towards the realm's lockout."""
-        return await self._record(id, options, result=v1.LOGIN_RESULT_FAILURE, method=method)
+    async def failed(
+        self,
+        id: str | LoginRecord,
+        method: str,
+        *,
+        first_factor_verified: bool = False,
+        **options: Unpack[Options],
+    ) -> LoginOutcome:
+        """Counts a failure towards the realm's lockout.
 
-    async def _record(self, id: str, options: Options, **fields: Any) -> LoginOutcome:
-        request = v1.RecordLoginRequest(name=self._client.name(id), **fields)
+        It is a second factor's with `first_factor_verified`, or with a record from `pending`.
+        """
+        login = self._login(id, first_factor_verified, "")
+        request = v1.RecordLoginRequest(result=v1.LOGIN_RESULT_FAILURE, method=method, **login)
+        return await self._record(request, options)
+
+    def _login(self, who: str | LoginRecord, is_verified: bool, waiver: str) -> dict[str, Any]:
+        """The fields that name the account of a login, and its other factors."""
+        id, pending = (
+            (who.account_id, who.pending_login) if isinstance(who, LoginRecord) else (who, None)
+        )
+        other = v1.OtherFactors(second_factor_waiver=waiver)
+        if pending:
+            other.pending_login = pending.text()
+        elif is_verified:
+            other.first_factor_verified = True
+        return {"name": self._client.name(id), "other_factors": other if other.ByteSize() else None}
+
+    async def _record(self, request: v1.RecordLoginRequest, options: Options) -> LoginOutcome:
         response = await self._client.call(request, **options)
         return LoginOutcome(response.state, LastLogins.of(response.activity))
 
-    async def _find(self, options: LoginOptions, typed: str, **who: Any) -> LoginRecord | None:
-        # None must not hide a second factor.
+    def _request(self, options: LoginOptions, **who: Any) -> v1.GetLoginRecordRequest:
+        """Takes the options that are about the record out of `options`."""
         kinds = _ALL_KINDS if (only := options.pop("only", None)) is None else only
         request = v1.GetLoginRecordRequest(parent=self._client.realm, credential_kinds=kinds, **who)
         if fields := options.pop("with_account", False):
             request.read_mask.paths.extend(paths_of(fields))
+        return request
+
+    async def _find(self, options: LoginOptions, typed: str, **who: Any) -> LoginRecord | None:
+        request = self._request(options, **who)
         response = await found(self._client.call(request, **cast(Options, options)), typed)
-        if not response:
-            return None
-        return LoginRecord(
-            response.state,
-            LastLogins.of(response.activity),
-            id_of(response.name),
-            [one.code for one in response.restrictions],
-            response.matched_identifier.value or None,
-            response.matched_identifier.verification.state == v1.VERIFICATION_STATE_VERIFIED,
-            id_of(response.merged_into) or None,
-            [credential_of(one) for one in response.credentials],
-            Account.of(response.account) if response.HasField("account") else None,
-            response.session_stamp,
-        )
+        return record_of(response, request.pending_login) if response else None

@@ -1,8 +1,6 @@
 """Sessions that the store ends. The library makes each token, and sends only its hash."""
 
-import hashlib
-import secrets
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Unpack
@@ -11,21 +9,25 @@ from grpc import StatusCode as Code
 
 from . import v1
 from ._calls import Options
-from ._errors import SERVER_TOO_OLD, Failure, HoldfastError, refusal, server_too_old
+from ._errors import SERVER_TOO_OLD, Failure, HoldfastError, NotFoundError, refusal, server_too_old
 from ._factors import Password, StoredCredential
 from ._items import ANY_ACCOUNT
-from ._logins import CompletedLogin, LoginRecord, Proof, paths_of
+from ._logins import paths_of
 from ._observe import log
+from ._records import CompletedLogin, LoginRecord, Proof
 from ._secrets import Secret
-from ._typed import Typed, found
+from ._tokens import Token, first_key_of, key_of_token, new_token, text_of
+from ._typed import Typed, awaited, found, unless
 from ._values import Account, Item, content_of
 lazy from ._async import AsyncClient
 
-_TOKEN_BYTES = 32
 # How long a check waits for its slide.
 _SLIDE_TIMEOUT_S = 1.0
 # None is a value: JSON's null.
 _UNCHANGED: Any = object()
+# Why the store refuses to go on with a pending login.
+_LOGIN_ENDED = ("PENDING_LOGIN_NOT_FOUND", "SESSION_STAMP_OUTDATED", "STATE_FORBIDS")
+_PROOF_SPENT = ("CREDENTIAL_USED", "ETAG_MISMATCH")
 
 
 @dataclass(frozen=True)
@@ -33,6 +35,7 @@ class BegunSession:
     token: Secret
     """Give its `text()` to the person, as in a cookie. The store cannot tell it again."""
     login: CompletedLogin
+    account_id: str = ""
 
 
 @dataclass(frozen=True)
@@ -48,6 +51,13 @@ class CheckedSession:
     """None unless `with_account` has asked for it."""
     id: str = ""
     """As in `ListedSession`."""
+
+
+@dataclass(frozen=True)
+class RefreshedSession:
+    token: Secret
+    """It replaces the old one."""
+    session: CheckedSession
 
 
 @dataclass(frozen=True)
@@ -78,33 +88,73 @@ class AsyncSessions(Typed):
         *,
         password: StoredCredential[Password] | None = None,
         ttl: timedelta | None = None,
+        first_factor_verified: bool = False,
+        second_factor_waiver: str = "",
         **options: Unpack[Options],
     ) -> BegunSession:
         """Records a login and stores its session under a new token, like `logins.complete`.
 
         `record` is the one that the login was checked against. The call fails with
-        SESSION_STAMP_OUTDATED if the account's sessions have ended since it was read. After an
-        unknown outcome nobody has the token, so the person must log in again.
+        SESSION_STAMP_OUTDATED if the account's sessions have ended since it was read, and with
+        SECOND_FACTOR_REQUIRED if a factor is missing. After an unknown outcome nobody has the
+        token, so the person must log in again.
         """
-        if not record.session_stamp:
-            raise server_too_old("the login record has no session stamp")
-        token = Secret(secrets.token_urlsafe(_TOKEN_BYTES))
+        token = new_token()
         login = await self._client.logins.complete(
-            record.account_id,
+            record,
             proof,
             self._collection,
-            _key_of(token),
+            key_of_token(token),
             value,
             password=password,
             ttl=ttl,
             session_stamp=record.session_stamp,
+            first_factor_verified=first_factor_verified,
+            second_factor_waiver=second_factor_waiver,
             **options,
         )
-        return BegunSession(token, login)
+        return BegunSession(token, login, record.account_id)
+
+    async def finish(
+        self,
+        pending_login: Token,
+        check: Callable[[LoginRecord], Proof | Awaitable[Proof | None] | None],
+        value: Any,
+        *,
+        ttl: timedelta | None = None,
+    ) -> BegunSession | None:
+        """Begins the session of a token from `logins.pend`, if `check` proves the second factor.
+
+        Any other result of `check`, also an exception, counts as a wrong guess. None: the factor is
+        wrong or used, the token has ended, or the account is locked.
+        """
+        if not (record := await self._client.logins.pending(pending_login)):
+            return None
+        try:
+            proof = await awaited(check(record))
+        except Exception:
+            await self._count_guess(record)
+            raise
+        return await self._finish(record, proof, value, ttl)
+
+    async def _finish(
+        self, record: LoginRecord, proof: object, value: Any, ttl: timedelta | None
+    ) -> BegunSession | None:
+        if isinstance(proof, Proof):
+            begun = self.begin(record, proof, value, ttl=ttl)
+            if session := await unless(found(begun), *_LOGIN_ENDED, *_PROOF_SPENT):
+                return session
+        await self._count_guess(record)
+        if proof and not isinstance(proof, Proof):
+            raise TypeError("the function of sessions.finish must return a Proof or None")
+        return None
+
+    async def _count_guess(self, record: LoginRecord) -> None:
+        await unless(found(self._client.logins.failed(record, "second_factor")), *_LOGIN_ENDED)
 
     async def check(
         self,
-        token: Secret | str | None,
+        token: Token,
         *,
         with_account: bool | Sequence[str] = False,
         slide: bool = False,
@@ -120,7 +170,7 @@ class AsyncSessions(Typed):
                 "a check is always linearizable: a stale read can find an ended session"
             )
         request = v1.LookupItemRequest(
-            parent=self._client.realm, collection=self._collection, key=_key_of(token)
+            parent=self._client.realm, collection=self._collection, key=key_of_token(token)
         )
         if with_account:
             request.read_mask.paths.extend(paths_of(with_account))
@@ -133,7 +183,6 @@ class AsyncSessions(Typed):
         if not response.item.session.id:
             # Such a server would also ignore the `kept_session` of a later request.
             raise server_too_old("the session has no ID")
-        account = Account.of(response.account) if response.HasField("account") else None
         if slide:
             try:
                 await self._slide(response)
@@ -141,8 +190,7 @@ class AsyncSessions(Typed):
                 # Otherwise another request has changed or ended the session since the check.
                 if error.reason not in ("ETAG_MISMATCH", "ITEM_NOT_FOUND"):
                     log.warning("a session could not slide; its next check tries again: %s", error)
-        item, id = Item.of(response.item), response.item.session.id
-        return CheckedSession(response.account_id, response.account_state, item, account, id)
+        return _checked(response)
 
     async def _slide(self, checked: v1.LookupItemResponse) -> None:
         """Slides a session if that is due, and updates its item in `checked`."""
@@ -157,20 +205,56 @@ class AsyncSessions(Typed):
         why = f"the collection {self._collection} is not declared with --sessions"
         return refusal(Failure(Code.FAILED_PRECONDITION, f"{why}. If it is, {SERVER_TOO_OLD}"))
 
-    async def rotate(
-        self, token: Secret | str | None, *, value: Any = _UNCHANGED, **options: Unpack[Options]
-    ) -> Secret | None:
-        """Gives the session a new token, and perhaps a new value. None: the session has ended.
+    async def refresh(
+        self,
+        token: Token,
+        *,
+        value: Any = _UNCHANGED,
+        with_account: bool | Sequence[str] = False,
+        **options: Unpack[Options],
+    ) -> RefreshedSession | None:
+        """Checks a refresh token and replaces it, in one call. None: it has no session.
 
-        The old token is then invalid. After an unknown outcome, the person may have to log in again.
+        A token that was replaced over ten seconds ago may be stolen. The call then ends the
+        session, and fails with SESSION_TOKEN_REUSED. After an unknown outcome, the person may have
+        to log in again.
         """
-        new = Secret(secrets.token_urlsafe(_TOKEN_BYTES))
-        request = v1.RotateSessionRequest(
-            name=self._client.name(ANY_ACCOUNT, self._collection, _key_of(token)),
-            new_key=_key_of(new),
+        new, request = self._rotation(token, value)
+        if with_account:
+            request.read_mask.paths.extend(paths_of(with_account))
+        if not (response := await found(self._client.call(request, **options))):
+            return None
+        if not response.account_state:
+            raise server_too_old("the rotation has not returned its session")
+        return RefreshedSession(new, _checked(response)) if response.HasField("item") else None
+
+    async def rotate(
+        self, token: Token, *, value: Any = _UNCHANGED, **options: Unpack[Options]
+    ) -> Secret | None:
+        """Like `refresh`, but returns only the new token. It logs a reuse, and returns None."""
+        new, request = self._rotation(token, value)
+        try:
+            return new if await found(self._client.call(request, **options)) else None
+        except NotFoundError as error:
+            if error.reason != "SESSION_TOKEN_REUSED":
+                raise
+            log.warning("a session has ended, because an earlier token was reused: %s", error)
+        return None
+
+    def _rotation(self, token: Token, value: Any) -> tuple[Secret, v1.RotateSessionRequest]:
+        first_key = first_key_of(token)
+        new = new_token(first_key)
+        return new, v1.RotateSessionRequest(
+            name=self._client.name(ANY_ACCOUNT, self._collection, key_of_token(token)),
+            new_key=key_of_token(new),
+            first_key=first_key,
             **({} if value is _UNCHANGED else content_of(value)),
         )
-        return None if await found(self._client.call(request, **options)) is None else new
+
+    async def save(self, token: Token, value: Any, **options: Unpack[Options]) -> bool:
+        """Gives the session a new value, and keeps its expiry. False: it has ended."""
+        at = ANY_ACCOUNT, self._collection, key_of_token(token)
+        return await self._client.items.replace(*at, value, **options) is not None
 
     async def list(self, account_id: str, **options: Unpack[Options]) -> Sequence[ListedSession]:
         """The sessions of an account, oldest first."""
@@ -195,10 +279,10 @@ class AsyncSessions(Typed):
     async def end_by_id(self, account_id: str, session_id: str, **options: Unpack[Options]) -> bool:
         """Ends the account's session with this ID, whichever token it has. False: there is none."""
         parent = self._client.name(account_id, self._collection)
-        request = v1.EndSessionRequest(parent=parent, session_id=_text_of(session_id))
+        request = v1.EndSessionRequest(parent=parent, session_id=text_of(session_id))
         return (await self._client.call(request, **options)).ended
 
-    async def end_others(self, token: Secret | str | None, **options: Unpack[Options]) -> bool:
+    async def end_others(self, token: Token, **options: Unpack[Options]) -> bool:
         """Ends all other sessions of the token's account, also those in other collections.
 
         False: the token has no session, and nothing has ended.
@@ -212,31 +296,31 @@ class AsyncSessions(Typed):
 
     async def extend(
         self,
-        token: Secret | str | None,
+        token: Token,
         ttl: timedelta,
         *,
         value: Any = _UNCHANGED,
         **options: Unpack[Options],
     ) -> bool:
         """Lets the session expire `ttl` from now, perhaps with a new value. False: it has ended."""
-        items, at = self._client.items, (ANY_ACCOUNT, self._collection, _key_of(token))
+        items, at = self._client.items, (ANY_ACCOUNT, self._collection, key_of_token(token))
         if value is _UNCHANGED:
             return await items.touch(*at, ttl, **options) is not None
         return await items.replace(*at, value, ttl=ttl, **options) is not None
 
-    async def end(self, token: Secret | str | None, **options: Unpack[Options]) -> None:
+    async def end(self, token: Token, **options: Unpack[Options]) -> None:
         """Ends the session if it exists."""
-        await self._client.items.delete(ANY_ACCOUNT, self._collection, _key_of(token), **options)
+        await self._client.items.delete(
+            ANY_ACCOUNT, self._collection, key_of_token(token), **options
+        )
 
     async def end_everywhere(self, account_id: str, **options: Unpack[Options]) -> None:
         """Ends all sessions of the account, also those in other collections."""
         request = v1.EndSessionsRequest(name=self._client.name(account_id))
         await self._client.call(request, **options)
 
-    async def required(
-        self, token: Secret | str | None, **options: Unpack[Options]
-    ) -> v1.KeptSession:
-        """Checks the session, and names it for the option `keep` of a change of credentials.
+    async def required(self, token: Token, **options: Unpack[Options]) -> v1.KeptSession:
+        """Checks the session, and names it for the option `keep` of a change that ends sessions.
 
         The session outlives that change. Both calls raise ITEM_NOT_FOUND if it has ended, so a
         thief cannot overwrite the owner's reset.
@@ -244,19 +328,14 @@ class AsyncSessions(Typed):
         if not await self.check(token, **options):
             why = "the session has ended"
             raise refusal(Failure(Code.NOT_FOUND, why, "ITEM_NOT_FOUND", never_sent=True))
-        return v1.KeptSession(collection=self._collection, key=_key_of(token), required=True)
+        return v1.KeptSession(collection=self._collection, key=key_of_token(token), required=True)
 
-    def kept(self, token: Secret | str | None) -> v1.KeptSession:
+    def kept(self, token: Token) -> v1.KeptSession:
         """Like `required` without a call, but the change works even if the session has ended."""
-        return v1.KeptSession(collection=self._collection, key=_key_of(token))
+        return v1.KeptSession(collection=self._collection, key=key_of_token(token))
 
 
-def _text_of(typed: object) -> str:
-    """A stranger's text may have half a surrogate pair, and parsed JSON may be of any type."""
-    return typed.encode(errors="replace").decode() if isinstance(typed, str) else ""
-
-
-def _key_of(token: Secret | str | None) -> str:
-    """All libraries derive the same key, so a token works in every language."""
-    given = token if isinstance(token, Secret | bytes) else _text_of(token)
-    return hashlib.sha256(Secret(given).bytes()).hexdigest()
+def _checked(response: v1.LookupItemResponse | v1.RotateSessionResponse) -> CheckedSession:
+    item, id = Item.of(response.item), response.item.session.id
+    account = Account.of(response.account) if response.HasField("account") else None
+    return CheckedSession(item.account_id, response.account_state, item, account, id)

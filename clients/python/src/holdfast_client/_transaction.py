@@ -51,9 +51,11 @@ class Steps:
         etag: str | None = None,
         if_absent: bool = False,
         session_stamp: str = "",
+        second_factor_waiver: str = "",
     ) -> Self:
         fields = content_of(value) | expiry_of(ttl, expire_time)
-        self._write(account_id, collection, key, etag, session_stamp=session_stamp, **fields)
+        fields |= {"session_stamp": session_stamp, "second_factor_waiver": second_factor_waiver}
+        self._write(account_id, collection, key, etag, **fields)
         return self.require_absent(account_id, collection, key) if if_absent else self
 
     def replace(

@@ -38,6 +38,16 @@ async def found[R](response: Awaitable[R], typed: str = "") -> R | None:
     return None
 
 
+async def unless[R](response: Awaitable[R], *reasons: str) -> R | None:
+    """None if the call is refused for one of these reasons."""
+    try:
+        return await response
+    except HoldfastError as error:
+        if error.reason not in reasons or isinstance(error, OutcomeUnknownError):
+            raise
+    return None
+
+
 async def awaited(returned: object) -> object:
     while inspect.isawaitable(returned):
         returned = await returned

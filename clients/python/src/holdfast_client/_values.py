@@ -95,7 +95,7 @@ class OwnedItem:
 
     @property
     def is_active(self) -> bool:
-        """Accept a session only if this is true."""
+        """False during a lockout, and for what only `include_inactive` finds."""
         return self.account_state == v1.ACCOUNT_STATE_ACTIVE
 
 
@@ -115,9 +115,7 @@ def new_account(
         ("phone", v1.IDENTIFIER_KIND_PHONE, phone, phone_verified_by),
         ("username", v1.IDENTIFIER_KIND_USERNAME, username, None),
     ):
-        proof = None
-        if method is not None:
-            proof = v1.Verification(state=v1.VERIFICATION_STATE_VERIFIED, method=method)
+        proof = verification_by(method)
         if value is not None:
             account.identifiers.add(kind=kind, value=value, verification=proof)
         elif proof is not None:
@@ -156,9 +154,19 @@ def content_of(value: Any) -> dict[str, Any]:
 
 
 def expiry_of(ttl: timedelta | None, time: datetime | None) -> dict[str, Any]:
+    return {"ttl": ttl, "expire_time": zoned("expire_time", time)}
+
+
+def zoned(name: str, time: datetime | None) -> datetime | None:
     if time and not time.tzinfo:
-        raise TypeError("expire_time needs a time zone")
-    return {"ttl": ttl, "expire_time": time}
+        raise TypeError(f"{name} needs a time zone")
+    return time
+
+
+def verification_by(method: str | None) -> v1.Verification | None:
+    if method is None:
+        return None
+    return v1.Verification(state=v1.VERIFICATION_STATE_VERIFIED, method=method)
 
 
 def time_of(message: Any, name: str) -> datetime | None:
