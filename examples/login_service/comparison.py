@@ -71,7 +71,9 @@ def time_step(code: str, totp: Json) -> int | None:
 def new_passkey(response: Json, challenge: str, origin: str) -> Json:
     """Checks what `navigator.credentials.create` returned, for `Credential.passkey`."""
     # The library takes the ID from the attestation object.
-    new = webauthn.verify_registration_response(**ceremony(response, challenge, origin))
+    new = webauthn.verify_registration_response(
+        **ceremony(response, challenge, origin), require_user_verification=True
+    )
     return {
         "rawId": encode(new.credential_id),
         "publicKey": encode(new.credential_public_key),
@@ -87,18 +89,17 @@ def new_passkey(response: Json, challenge: str, origin: str) -> Json:
     }
 
 
-def is_second_factor(credential: Json, origin: str) -> bool:
-    """A key from an import or another service may have been one there, so it stays one."""
-    if passkey := credential.get("passkey"):
-        is_own = passkey.get("rpId") == urlsplit(origin).hostname
-        return not (is_own and passkey.get("attestationObject"))
-    return "passwordHash" not in credential
-
-
 def check_passkey(
-    response: Json, challenge: str, origin: str, credentials: list[Json]
+    response: Json,
+    challenge: str,
+    origin: str,
+    credentials: list[Json],
+    is_second: bool,
 ) -> Json | None:
-    """Finds the passkey that has signed what `navigator.credentials.get` returned."""
+    """Finds the passkey that has signed what `navigator.credentials.get` returned.
+
+    Unless it is the second factor, the person must have unlocked it.
+    """
     handle = base64url_to_bytes(response.get("userHandle") or "")
     for one in credentials:
         passkey = one["passkey"]
@@ -111,10 +112,14 @@ def check_passkey(
                 **ceremony(response, challenge, origin, b64decode(passkey["rawId"])),
                 credential_public_key=b64decode(passkey["publicKey"]),
                 credential_current_sign_count=0,  # Holdfast compares the counters.
+                require_user_verification=not is_second,
             )
         except WebAuthnException, LookupError, ValueError:
             continue
-        flags = {"backupState": signed.credential_backed_up, "userVerified": True}
+        flags = {
+            "backupState": signed.credential_backed_up,
+            "userVerified": signed.user_verified,
+        }
         return {"passkey": use(one, signCount=signed.new_sign_count, **flags)}
     return None
 
@@ -127,8 +132,6 @@ def ceremony(response: Json, challenge: str, origin: str, raw_id: bytes = b"?") 
         "expected_challenge": base64url_to_bytes(challenge),
         "expected_origin": origin,
         "expected_rp_id": urlsplit(origin).hostname,
-        # A passkey counts as two factors only if the person has unlocked it.
-        "require_user_verification": True,
     }
 
 

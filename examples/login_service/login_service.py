@@ -1,4 +1,4 @@
-"""A login service on Holdfast: passwords, passkeys, sessions, support and deletion.
+"""A login service on Holdfast: passwords, second factors, passkeys, links and sessions.
 
 Usage: login_service.py http://HOST:PORT [ORIGIN]
 
@@ -10,6 +10,7 @@ needs the collections `refresh_tokens` and `challenges` (docs/logins.md).
 
 import hashlib
 import json
+import re
 import secrets
 import sys
 from collections.abc import Iterator
@@ -22,12 +23,15 @@ from holdfast_json import CallError, Json, call, change
 from webauthn.helpers.exceptions import WebAuthnException
 
 ADDRESS, ORIGIN = sys.argv[1], sys.argv[-1]
-REALM, EMAIL, ACTIVE = "realms/default", "IDENTIFIER_KIND_EMAIL", "ACCOUNT_STATE_ACTIVE"
-# Why Holdfast refuses a login whose comparison has succeeded.
-STALE = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH", "STATE_FORBIDS")
-STALE_STAMP = "SESSION_STAMP_OUTDATED"
-# Why it refuses a token or a challenge.
-GONE = ("ITEM_NOT_FOUND", "ACCOUNT_NOT_FOUND", "ACCOUNT_PURGED", "STATE_FORBIDS")
+REALM, EMAIL = "realms/default", "IDENTIFIER_KIND_EMAIL"
+FAILED = 403, "LOGIN_FAILED", "wrong, or the account is locked"
+# Why Holdfast refuses a token, a challenge or a login.
+GONE = ("ITEM_NOT_FOUND", "PENDING_LOGIN_NOT_FOUND", "ACCOUNT_NOT_FOUND")
+CLOSED = ("ACCOUNT_PURGED", "STATE_FORBIDS", "SESSION_STAMP_OUTDATED")
+SPENT = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH")
+REFUSED = (*GONE, *CLOSED, *SPENT)
+# Why an account gets no code for an address.
+NO_CODE = ("IDENTIFIER_NOT_FOUND", "IDENTIFIER_SPELLING_DIFFERS", "STATE_FORBIDS")
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
 # The service's own account has the challenges of people who are not known yet.
 OWN_ACCOUNT = "login-service"
@@ -47,17 +51,14 @@ def unless(*reasons: str) -> Iterator[None]:
 
 
 def find_login(*kinds: str, **query: str) -> Json:
-    """Reads an account and its credentials of these kinds. Without one, it has no state."""
-    record: Json = {"state": None, "credentials": []}
+    """Reads an account and its credentials of these kinds. Without one, it has no name."""
+    record: Json = {"credentials": []}
     wanted = {"credentialKinds": [f"CREDENTIAL_KIND_{kind}" for kind in kinds]}
-    with unless("IDENTIFIER_NOT_FOUND", "CREDENTIAL_NOT_FOUND", "INVALID_FIELD"):
-        record |= call(
-            "CredentialService/GetLoginRecord",
-            parent=REALM,
-            readMask=ACTIONS_MASK,
-            **query,
-            **wanted,
-        )
+    with unless(*REFUSED, "IDENTIFIER_NOT_FOUND", "INVALID_FIELD"):
+        rpc = "CredentialService/GetLoginRecord"
+        record |= call(rpc, parent=REALM, readMask=ACTIONS_MASK, **query, **wanted)
+        if "secondFactorRequired" not in record:
+            raise CallError(501, "UNIMPLEMENTED", "upgrade the servers first")
     return record
 
 
@@ -65,9 +66,8 @@ def has_actions(answer: Json) -> bool:
     return ACTIONS in answer.get("account", {}).get("attributes", {})
 
 
-def finish_actions(name: str, *done: str) -> None:
+def finish_actions(account: Json, *done: str) -> None:
     """Removes these required actions. Any other one still stops each login."""
-    account = call("AccountService/GetAccount", name=name)["account"]
     listed = account.get("attributes", {}).get(ACTIONS, {})
     actions = listed.get("stringListValue", {}).get("values", [])
     if (left := [one for one in actions if one not in done]) != actions:
@@ -75,22 +75,7 @@ def finish_actions(name: str, *done: str) -> None:
         if left:
             edit = {"setAttributes": {ACTIONS: {"stringListValue": {"values": left}}}}
         rpc = "AccountService/UpdateAccount"
-        change(rpc, account={"name": name}, etag=account["etag"], **edit)
-
-
-def password_in(record: Json) -> Json:
-    """The account's password. Empty if it has none."""
-    return next((one for one in record["credentials"] if "passwordHash" in one), {})
-
-
-def hash_in(record: Json) -> str:
-    return str(password_in(record).get("passwordHash", {}).get("hash", ""))
-
-
-def check_password(record: Json, password: str) -> Json | None:
-    if (stored := hash_in(record)) and comparison.matches(password, stored):
-        return {"password": comparison.use(password_in(record))}
-    return None
+        change(rpc, account={"name": account["name"]}, etag=account["etag"], **edit)
 
 
 def key(secret: str) -> str:
@@ -102,19 +87,12 @@ def item(account: str, collection: str, secret: str) -> str:
     return f"{account}/collections/{collection}/items/{key(secret)}"
 
 
-def issue(account: str, collection: str) -> str:
-    """Returns a new secret, which can be used once until its item expires."""
-    secret = secrets.token_urlsafe(32)
-    change("ItemService/PutItem", name=item(account, collection, secret), json="{}")
-    return secret
-
-
-def use_up(account: str, collection: str, secret: str) -> None:
-    """Of all who come with a secret, at whichever process, only one gets past this."""
-    with unless(*GONE, "INVALID_FIELD"):
-        change("ItemService/TakeItem", name=item(account, collection, secret))
+def use_up(account: str, challenge: str) -> None:
+    """Of all who come with a challenge, at whichever process, only one gets past this."""
+    with unless(*REFUSED, "INVALID_FIELD"):
+        change("ItemService/TakeItem", name=item(account, "challenges", challenge))
         return
-    raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+    raise CallError(*FAILED)
 
 
 def session(token: str) -> Json:
@@ -122,35 +100,35 @@ def session(token: str) -> Json:
     return {"collection": "refresh_tokens", "key": key(token)}
 
 
-def required_session(token: str) -> Json:
-    """Makes a change of credentials fail if this session ends before it."""
-    with unless(*GONE):
-        found = call("ItemService/LookupItem", parent=REALM, **session(token))
-        # A server that gives sessions no ID would ignore `required`.
-        if found["item"].get("session", {}).get("id"):
-            return {"keptSession": session(token) | {"required": True}}
-        raise CallError(
-            501, "UNIMPLEMENTED", "the server is too old; upgrade the servers first"
-        )
-    raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+def admit(record: Json, method: str, used: Json | None, pending: str = "") -> Json:
+    """Returns a refresh token, or a pending login if a second factor must follow.
 
-
-def admit(record: Json, method: str, used: Json | None) -> Json:
-    """Records a login with its session, and returns the account and the refresh token.
-
-    It raises unless the login succeeds. All failures get the same answer.
+    `used` has the credentials that matched. None counts as a failure. Holdfast limits the
+    guesses of a `pending` login, and refuses a locked account. All get the same answer.
     """
-    if record["state"] == ACTIVE and not has_actions(record):
-        login = {"name": record["name"], "method": method}
-        with unless(*STALE, STALE_STAMP):
-            if used:
-                token, stamp = secrets.token_urlsafe(32), record["sessionStamp"]
-                new = session(token) | {"json": "{}", "sessionStamp": stamp}
-                success = {"result": "LOGIN_RESULT_SUCCESS", "session": new, **used}
-                change("CredentialService/CompleteLogin", **login, **success)
-                return {"account": record["name"], "refresh_token": token}
-        change("CredentialService/RecordLogin", result="LOGIN_RESULT_FAILURE", **login)
-    raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+    if "name" not in record or has_actions(record):
+        raise CallError(*FAILED)
+    login = {"name": record["name"], "method": method}
+    stamp = {"sessionStamp": record["sessionStamp"]}
+    with unless(*REFUSED):
+        if (
+            record["secondFactorRequired"]
+            and used is not None
+            and used.keys() <= {"password"}
+        ):
+            begun = call("CredentialService/BeginLogin", **login, **stamp)
+            return {"pending_login": begun["pendingLogin"]}
+        token = secrets.token_urlsafe(32)
+        change(
+            "CredentialService/CompleteLogin",
+            result="LOGIN_RESULT_FAILURE" if used is None else "LOGIN_RESULT_SUCCESS",
+            session=session(token) | stamp | {"json": "{}"},
+            otherFactors={"pendingLogin": pending} if pending else {},
+            **login | (used or {}),
+        )
+        if used is not None:
+            return {"account": record["name"], "refresh_token": token}
+    raise CallError(*FAILED)
 
 
 def create_account(**account: object) -> str:
@@ -158,93 +136,105 @@ def create_account(**account: object) -> str:
     return str(created["account"]["name"])
 
 
-def create_code(account: str, email: str, purpose: str, **more: Json) -> str:
-    """Returns a code that proves, when it comes back, that a person reads this mail."""
-    identifier = {"kind": EMAIL, "value": email}
-    use = {"identifier": identifier, "method": "email_link", **more}
+def create_code(account: str, email: str, purpose: str, **more: Json) -> Json:
+    """Returns a code, which also names its account, and the address to mail it to."""
+    use = {
+        "identifier": {"kind": EMAIL, "value": email},
+        "method": "email_link",
+        **more,
+    }
     rpc = "IdentifierService/CreateVerificationCode"
-    return str(
-        change(rpc, name=account, purpose=f"CODE_PURPOSE_{purpose}", **use)["code"]
-    )
+    new = change(rpc, name=account, purpose=f"CODE_PURPOSE_{purpose}", **use)
+    code = f"{new['code']}-{account.rpartition('/')[2]}"
+    return {"code": code, "email": new["recipient"]}
 
 
-def redeem(account: str, code: str, *purposes: str, **more: Json) -> Json:
+def redeem(code: str, *purposes: str, **more: Json) -> Json:
     """Carries out a code, which must have one of these purposes."""
-    rpc, use = "IdentifierService/RedeemVerificationCode", {"code": code, **more}
+    code, _, account_id = code.partition("-")
+    use = {"name": f"{REALM}/accounts/{account_id}", "code": code, **more}
+    rpc = "IdentifierService/RedeemVerificationCode"
     for purpose in purposes:
-        with unless(
-            "VERIFICATION_CODE_NOT_FOUND", "ACCOUNT_NOT_FOUND", "INVALID_FIELD"
-        ):
-            return change(rpc, name=account, purpose=f"CODE_PURPOSE_{purpose}", **use)
+        with unless(*GONE, "VERIFICATION_CODE_NOT_FOUND", "INVALID_FIELD"):
+            return change(rpc, purpose=f"CODE_PURPOSE_{purpose}", **use)
     raise CallError(403, "WRONG_CODE", "the code is for something else")
 
 
 class LoginService(BaseHTTPRequestHandler):
     def post_sign_up(self, email: str, name: str = "") -> Json:
         """Returns a code and where to mail it. Also for a return or a forgotten password."""
-        account, purpose = "", "SET_PASSWORD"
         with unless("IDENTIFIER_UNAVAILABLE"):
-            identifier = {"kind": EMAIL, "value": email}
-            account = create_account(displayName=name, identifiers=[identifier])
-        if not account:
-            record = find_login(identifier=email, identifierKind=EMAIL)
-            # The typed spelling may be a stranger's mailbox: jeß@ finds jess@.
-            email = record.get("matchedIdentifier", {}).get("value", email)
-            if record["state"] in (None, "ACCOUNT_STATE_PENDING_DELETION"):
-                purpose = "RETURN"
-            # An address in quarantine has no account. Its code adds it to a new one.
-            account = record.get("name") or create_account(displayName=name)
-        # An unverified second address gets no code, and the answer must not show that.
-        code = secrets.token_hex(16)
-        with unless("IDENTIFIER_NOT_FOUND"):
-            code = create_code(account, email, purpose)
-        return {"code": f"{code}-{account.rpartition('/')[2]}", "email": email}
+            own = [{"kind": EMAIL, "value": email}]
+            account = create_account(displayName=name, identifiers=own)
+            return create_code(account, email, "SET_PASSWORD")
+        record = find_login(identifier=email, identifierKind=EMAIL)
+        state = record.get("state", "").removeprefix("ACCOUNT_STATE_")
+        proof = record.get("matchedIdentifier", {}).get("verification", {})
+        is_verified = proof.get("state") == "VERIFICATION_STATE_VERIFIED"
+        if state and (state != "SUSPENDED" or is_verified):
+            with unless(*NO_CODE):
+                purpose = "RETURN" if state == "PENDING_DELETION" else "SET_PASSWORD"
+                return create_code(record["name"], email, purpose)
+        # This code moves the address to a new account, unless another one has verified it.
+        return create_code(create_account(displayName=name), email, "RETURN")
 
-    def post_set_password(self, code: str, password: str, email: str = "") -> Json:
-        """Redeems a code of `sign_up`. That names the account, so `email` is not needed."""
-        code, _, account_id = code.partition("-")
-        account = f"{REALM}/accounts/{account_id}"
+    def post_set_password(self, code: str, password: str) -> Json:
+        """Redeems a code of `sign_up`."""
         new = {"hash": comparison.hash_password(password)}
-        redeem(account, code, "RETURN", "SET_PASSWORD", passwordHash=new)
-        finish_actions(account, "UPDATE_PASSWORD", "VERIFY_EMAIL")
-        listed = call("CredentialService/ListCredentials", name=account)["credentials"]
-        [stored] = [one for one in listed if "passwordHash" in one]
-        return {"account": account, "credential": stored}
+        done = redeem(code, "RETURN", "SET_PASSWORD", passwordHash=new)
+        finish_actions(done["account"], "UPDATE_PASSWORD", "VERIFY_EMAIL")
+        return {"account": done["account"]["name"]}
 
-    def post_log_in(self, email: str, password: str, code: str = "") -> Json:
-        """Compares a password, and a code if the account has a second factor."""
-        kinds = ("PASSWORD_HASH", "TOTP", "RECOVERY_CODES", "PASSKEY")
-        record = find_login(*kinds, identifier=email)
-        found = record["credentials"]
-        factors = [one for one in found if comparison.is_second_factor(one, ORIGIN)]
-        stored, used = hash_in(record), check_password(record, password)
-        if used and factors:
-            factor = comparison.check_code(code, factors)
-            used = used | factor if factor else None
+    def post_log_in(self, email: str, password: str) -> Json:
+        """Compares a password, and replaces its hash if that is outdated."""
+        record = find_login("PASSWORD_HASH", identifier=email)
+        [old] = record["credentials"] or [{}]
+        stored = old.get("passwordHash", {}).get("hash", "")
+        is_right = stored and comparison.matches(password, stored)
+        used = {"password": comparison.use(old)} if is_right else None
         if stored.startswith(comparison.SCRYPT):
             return admit(record, "password", used)
-        # The hash is outdated or missing. A new one is computed even for a failure, because
-        # a quick answer would reveal who has no account.
+        # A new hash is computed even for a failure, because a quick answer would reveal who
+        # has no account.
         new = {"passwordHash": {"hash": comparison.hash_password(password)}}
         answer = admit(record, "password", used)
         with suppress(CallError):  # The next login tries again.
-            old = comparison.use(password_in(record), name=record["name"])
-            rpc = "CredentialService/ReplaceCredential"
-            change(rpc, credential=new, samePassword=True, **old)
+            same = comparison.use(old, name=record["name"], samePassword=True)
+            change("CredentialService/ReplaceCredential", credential=new, **same)
         return answer
 
+    def post_send_link(self, email: str) -> Json:
+        """Returns the code of a magic link and where to mail it, or nothing to mail."""
+        if account := find_login(identifier=email, identifierKind=EMAIL).get("name"):
+            with unless(*NO_CODE):
+                return create_code(account, email, "LOG_IN")
+        return {}
+
+    def post_use_link(self, code: str) -> Json:
+        """A link is a first factor. Its stamp makes the login fail after a later reset."""
+        done = redeem(code, "LOG_IN")
+        record = find_login(name=done["account"]["name"])
+        return admit(record | {"sessionStamp": done["sessionStamp"]}, "email_link", {})
+
+    def post_second_factor(self, pending_login: str, code: str) -> Json:
+        """Finishes a login with the code of an authenticator app, or a recovery code."""
+        record = find_login("TOTP", "RECOVERY_CODES", pendingLogin=pending_login)
+        used = comparison.check_code(code, record["credentials"])
+        return admit(record, "second_factor", used, pending_login)
+
     def post_refresh(self, refresh_token: str) -> Json:
-        """Exchanges a refresh token for a new one."""
-        old, token = session(refresh_token), secrets.token_urlsafe(32)
-        with unless(*GONE):
-            rpc = "ItemService/LookupItem"
-            found = call(rpc, parent=REALM, readMask=ACTIONS_MASK, **old)
-            if not has_actions(found):
-                account = f"{REALM}/accounts/{found['accountId']}"
-                name = found["item"]["name"]
-                change("ItemService/RotateSession", name=name, newKey=key(token))
-                return {"account": account, "refresh_token": token}
-        raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+        """Exchanges a refresh token for a new one. Reusing an old one ends the session."""
+        # Each new token carries the session's first key, so that Holdfast notices a reuse.
+        rotated = re.match(r"([0-9a-f]{64})\.", refresh_token)
+        first = rotated[1] if rotated else key(refresh_token)
+        token = f"{first}.{secrets.token_urlsafe(32)}"
+        name = item(f"{REALM}/accounts/-", "refresh_tokens", refresh_token)
+        with unless(*REFUSED):
+            new = {"newKey": key(token), "firstKey": first, "readMask": ACTIONS_MASK}
+            done = change("ItemService/RotateSession", name=name, **new)
+            if "item" in done and not has_actions(done):
+                return {"account": done["account"]["name"], "refresh_token": token}
+        raise CallError(*FAILED)
 
     def post_log_out(self, account: str, keep: str = "") -> Json:
         """Ends all sessions of an account, but that of the refresh token in `keep`."""
@@ -255,9 +245,7 @@ class LoginService(BaseHTTPRequestHandler):
     def post_devices(self, account: str) -> Json:
         """Lists the sessions of an account. Their collection's limit fits on one page."""
         parent = f"{account}/collections/refresh_tokens"
-        items = call("ItemService/ListItems", parent=parent, pageSize=1000).get(
-            "items", []
-        )
+        page = call("ItemService/ListItems", parent=parent, pageSize=1000)
         return {
             "devices": [
                 {
@@ -265,7 +253,7 @@ class LoginService(BaseHTTPRequestHandler):
                     "start_time": one["session"]["startTime"],
                     "last_use_time": one["updateTime"],
                 }
-                for one in items
+                for one in page.get("items", [])
             ]
         }
 
@@ -278,7 +266,9 @@ class LoginService(BaseHTTPRequestHandler):
     def post_challenge(self, account: str = "") -> Json:
         """Returns a challenge: to add a passkey to `account`, or without one to log in."""
         account = account or f"{REALM}/accounts/{OWN_ACCOUNT}"
-        return {"challenge": issue(account, "challenges")}
+        new = secrets.token_urlsafe(32)
+        change("ItemService/PutItem", name=item(account, "challenges", new), json="{}")
+        return {"challenge": new}
 
     def post_add_passkey(
         self,
@@ -292,14 +282,16 @@ class LoginService(BaseHTTPRequestHandler):
 
         With `refresh_token`, a thief cannot add one after the owner's reset.
         """
-        own = {} if refresh_token is None else required_session(refresh_token)
-        use_up(account, "challenges", challenge)
+        own: Json = {}
+        if refresh_token is not None:
+            own["keptSession"] = session(refresh_token) | {"required": True}
+        use_up(account, challenge)
         passkey = comparison.new_passkey(response, challenge, ORIGIN)
         new = {"passkey": passkey | {"userHandle": user_handle}}
         with unless("ITEM_NOT_FOUND"):
             rpc = "CredentialService/AddCredential"
             return change(rpc, name=account, credential=new, **own)
-        raise CallError(403, "LOGIN_FAILED", "wrong, or the account is locked")
+        raise CallError(*FAILED)
 
     def post_use_passkey(
         self,
@@ -307,33 +299,26 @@ class LoginService(BaseHTTPRequestHandler):
         response: Json,
         id: str = "",
         email: str = "",
-        password: str = "",
+        pending_login: str = "",
     ) -> Json:
-        """Lets a person in whose passkey has signed. Its `id` or `email` finds the account.
-
-        A key that this service has not registered also needs the `password`.
-        """
-        use_up(f"{REALM}/accounts/{OWN_ACCOUNT}", "challenges", challenge)
+        """Lets a person in whose passkey has signed. One of the last three finds the account."""
+        use_up(f"{REALM}/accounts/{OWN_ACCOUNT}", challenge)
         query = {"passkeyRawId": id} if id else {"identifier": email}
-        record = find_login("PASSKEY", "PASSWORD_HASH", **query)
-        passkeys = [one for one in record["credentials"] if "passkey" in one]
-        used = comparison.check_passkey(response, challenge, ORIGIN, passkeys)
-        factors = [
-            one["credentialId"]
-            for one in passkeys
-            if comparison.is_second_factor(one, ORIGIN)
-        ]
-        if used and used["passkey"]["credentialId"] in factors:
-            matched = check_password(record, password)
-            used = used | matched if matched else None
-        return admit(record, "passkey", used)
+        if is_second := bool(pending_login):
+            query = {"pendingLogin": pending_login}
+        record = find_login("PASSKEY", **query)
+        keys = record["credentials"]
+        used = comparison.check_passkey(response, challenge, ORIGIN, keys, is_second)
+        return admit(record, "passkey", used, pending_login)
 
-    def post_new_email(self, account: str, old: str, new: str, code: str = "") -> Json:
-        """Returns a code to mail to the new address. With the code, changes the address."""
-        if code:
-            return redeem(account, code, "NEW_IDENTIFIER")
-        replaced = {"replacedIdentifier": {"kind": EMAIL, "value": old}}
-        return {"code": create_code(account, new, "NEW_IDENTIFIER", **replaced)}
+    def post_new_email(self, account: str, old: str, new: str) -> Json:
+        """Returns a code to mail to the new address."""
+        replaced = {"kind": EMAIL, "value": old}
+        return create_code(account, new, "NEW_IDENTIFIER", replacedIdentifier=replaced)
+
+    def post_confirm_email(self, code: str) -> Json:
+        """Redeems a code of `new_email`, which changes the address."""
+        return {"account": redeem(code, "NEW_IDENTIFIER")["account"]["name"]}
 
     def post_find(self, name: str) -> Json:
         """Finds accounts by the beginning of a name, for support."""
@@ -363,12 +348,8 @@ class LoginService(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     with unless("ACCOUNT_EXISTS"):
-        change(
-            "AccountService/CreateAccount",
-            parent=REALM,
-            accountId=OWN_ACCOUNT,
-            account={},
-        )
+        own = {"accountId": OWN_ACCOUNT, "account": {}}
+        change("AccountService/CreateAccount", parent=REALM, **own)
     url = urlsplit(ADDRESS)
     address = (url.hostname or "", url.port or 80)
     ThreadingHTTPServer(address, LoginService).serve_forever()

@@ -27,6 +27,8 @@ from people import People
 ORIGIN, EMAIL = sys.argv[1], "IDENTIFIER_KIND_EMAIL"
 RIGHT, WRONG = "correct horse", "battery staple"
 FAILED, ENDED = "LOGIN_FAILED", "VERIFICATION_CODE_EXPIRED"
+VERIFIED = {"state": "VERIFICATION_STATE_VERIFIED", "method": "email_link"}
+SECRET = b"twenty bytes, secret"
 post = People(ORIGIN).post
 
 
@@ -44,10 +46,11 @@ def new_address() -> str:
     return f"{uuid.uuid4().hex}@example.com"
 
 
-def person(**credentials: Json) -> tuple[str, str]:
+def person(is_verified: bool = True, /, **credentials: Json) -> tuple[str, str]:
     """Creates an account with credentials, and returns its name and its address."""
-    email = new_address()
-    new = {"identifiers": [{"kind": EMAIL, "value": email}]}
+    email = f"jess{new_address()}"
+    proof = VERIFIED if is_verified else None
+    new = {"identifiers": [{"kind": EMAIL, "value": email, "verification": proof}]}
     created = change(
         "AccountService/CreateAccount", parent="realms/default", account=new
     )
@@ -64,16 +67,29 @@ def sign_up(email: str) -> str:
     return str(answer["code"])
 
 
-def move(account: str, old: str, new: str) -> Json:
-    """Changes an address, and returns the call that did it."""
-    fields = {"account": account, "old": old, "new": new}
-    fields |= post("new_email", **fields)
-    post("new_email", **fields)
-    return fields
+def move(account: str, old: str, new: str) -> str:
+    """Changes an address, and returns the code that did it."""
+    sent = post("new_email", account=account, old=old, new=new)
+    assert sent["email"] == new, sent
+    post("confirm_email", code=sent["code"])
+    return str(sent["code"])
 
 
-def log_in(email: str, refusal: str = "", **more: str) -> Any:
-    return post("log_in", refusal, email=email, password=RIGHT, **more).get("account")
+def log_in(email: str, refusal: str = "") -> Any:
+    return post("log_in", refusal, email=email, password=RIGHT).get("account")
+
+
+def pend(email: str) -> str:
+    """The password has to give a pending login, and nothing else."""
+    answer = post("log_in", email=email, password=RIGHT)
+    assert list(answer) == ["pending_login"], answer
+    return str(answer["pending_login"])
+
+
+def finish(pending: str, code: str, refusal: str = "") -> Any:
+    return post("second_factor", refusal, pending_login=pending, code=code).get(
+        "account"
+    )
 
 
 def require(account: str, *actions: str) -> None:
@@ -116,9 +132,42 @@ class RequiredActions(unittest.TestCase):
 
 class Codes(unittest.TestCase):
     def test_a_code_goes_to_the_stored_spelling(self) -> None:
-        rest = new_address()
-        for typed in (f"jess{rest}", f"jeß{rest}"):
-            self.assertEqual(post("sign_up", email=typed)["email"], f"jess{rest}")
+        _, email = person()
+        for name in ("sign_up", "send_link"):
+            self.assertEqual(post(name, email=email.upper())["email"], email)
+
+    def test_another_spelling_gets_no_way_in(self) -> None:
+        account, email = person(passwordHash=quick_hash(RIGHT))
+        other = email.replace("ss", "ß")
+        self.assertEqual(post("send_link", email=other), {})
+        post(
+            "set_password",
+            "IDENTIFIER_UNAVAILABLE",
+            code=sign_up(other),
+            password=WRONG,
+        )
+        self.assertEqual(log_in(email), account)
+
+    def test_a_link_works_once_and_ends_with_the_sessions(self) -> None:
+        account, email = person()
+        code = post("send_link", email=email)["code"]
+        post("refresh", refresh_token=post("use_link", code=code)["refresh_token"])
+        post("use_link", "VERIFICATION_CODE_USED", code=code)
+        post("use_link", "WRONG_CODE", code=sign_up(email))
+        code = post("send_link", email=email)["code"]
+        post("log_out", account=account)
+        post("use_link", ENDED, code=code)
+        self.assertEqual(post("send_link", email=new_address()), {})
+
+    def test_the_first_link_of_an_owner_shuts_a_stranger_out(self) -> None:
+        account, email = person(False, passwordHash=quick_hash(RIGHT))
+        stranger = post("log_in", email=email, password=RIGHT)["refresh_token"]
+        totp = {"totp": {"secret": text(SECRET)}}
+        change("CredentialService/AddCredential", name=account, credential=totp)
+        owner = post("use_link", code=post("send_link", email=email)["code"])
+        post("refresh", refresh_token=owner["refresh_token"])
+        post("refresh", FAILED, refresh_token=stranger)
+        log_in(email, FAILED)
 
     def test_a_new_password_ends_older_links(self) -> None:
         email = new_address()
@@ -137,7 +186,7 @@ class Codes(unittest.TestCase):
         (account, first), second = person(), new_address()
         there = move(account, first, second)
         move(account, second, first)
-        post("new_email", "VERIFICATION_CODE_USED", **there)
+        post("confirm_email", "VERIFICATION_CODE_USED", code=there)
         [kept] = call("AccountService/GetAccount", name=account)["account"][
             "identifiers"
         ]
@@ -146,11 +195,12 @@ class Codes(unittest.TestCase):
     def test_codes_for_other_purposes_set_no_password(self) -> None:
         account, email = person()
         use = {"identifier": {"kind": EMAIL, "value": email}, "method": "email_link"}
-        for other in (
-            change("IdentifierService/CreateVerificationCode", name=account, **use),
-            post("new_email", account=account, old=email, new=new_address()),
+        other = change("IdentifierService/CreateVerificationCode", name=account, **use)
+        for code in (
+            f"{other['code']}-{account.rpartition('/')[2]}",
+            post("new_email", account=account, old=email, new=new_address())["code"],
+            post("send_link", email=email)["code"],
         ):
-            code = f"{other['code']}-{account.rpartition('/')[2]}"
             post("set_password", "WRONG_CODE", code=code, password=RIGHT)
 
 
@@ -170,6 +220,22 @@ class PeopleWhoReturn(unittest.TestCase):
             "LifecycleService/PurgeAccount", name=account, context={"reason": "asked"}
         )
         self.assertNotEqual(self.come_back(email), account)
+
+    def test_a_stranger_cannot_block_an_address(self) -> None:
+        (stranger, _), email = person(), new_address()
+        added = [{"add": {"kind": EMAIL, "value": email}}]
+        change("AccountService/ChangeIdentifiers", name=stranger, changes=added)
+        self.assertNotEqual(self.come_back(email), stranger)
+        banned, email = person(False)
+        change("LifecycleService/AddRestriction", name=banned, code="fraud")
+        self.assertNotEqual(self.come_back(email), banned)
+
+    def test_a_banned_owner_stays_banned(self) -> None:
+        account, email = person()
+        change("LifecycleService/AddRestriction", name=account, code="fraud")
+        stored = post("set_password", code=sign_up(email), password=RIGHT)
+        self.assertEqual(stored["account"], account)
+        log_in(email, FAILED)
 
     def test_a_former_address_does_not_open_its_former_account(self) -> None:
         account, email = person()
@@ -196,6 +262,10 @@ class Passwords(unittest.TestCase):
     def test_all_failures_get_the_same_answer(self) -> None:
         deleted, deleted_email = person(passwordHash=quick_hash(RIGHT))
         post("delete", account=deleted)
+        banned, banned_email = person(
+            passwordHash=quick_hash(RIGHT), totp={"secret": text(SECRET)}
+        )
+        change("LifecycleService/AddRestriction", name=banned, code="fraud")
         yescrypt = {"hash": f"$y$j9T${'a' * 22}${'b' * 43}"}
         answers = set()
         for email in (
@@ -205,7 +275,7 @@ class Passwords(unittest.TestCase):
             person()[1],
             person(passwordHash=quick_hash(WRONG))[1],
             person(passwordHash=yescrypt)[1],
-            person(passwordHash=quick_hash(RIGHT), totp={"secret": text(bytes(20))})[1],
+            banned_email,
         ):
             body = json.dumps({"email": email, "password": RIGHT}).encode()
             headers = {"Content-Type": "application/json"}
@@ -218,28 +288,50 @@ class Passwords(unittest.TestCase):
 
 class SecondFactors(unittest.TestCase):
     def test_a_code_of_an_app_is_needed_and_works_once(self) -> None:
-        secret = b"twenty bytes, secret"
-        base32 = b32encode(secret).decode()
+        base32 = b32encode(SECRET).decode()
         other = {"algorithm": "TOTP_ALGORITHM_SHA256", "digits": 8, "period": "60s"}
         for settings, app in (
             ({}, pyotp.TOTP(base32)),
             (other, pyotp.TOTP(base32, digits=8, digest=hashlib.sha256, interval=60)),
         ):
-            totp = {"secret": text(secret), **settings}
+            totp = {"secret": text(SECRET), **settings}
             account, email = person(passwordHash=quick_hash(RIGHT), totp=totp)
-            log_in(email, FAILED, code=app.at(int(time.time()) - 600))
-            code = app.now()
-            self.assertEqual(log_in(email, code=code), account)
-            log_in(email, FAILED, code=code)
+            pending, code = pend(email), app.now()
+            post("refresh", FAILED, refresh_token=pending)
+            finish(pending, app.at(int(time.time()) - 600), FAILED)
+            self.assertEqual(finish(pending, code), account)
+            finish(pend(email), code, FAILED)
 
-    def test_a_recovery_code_is_needed_and_works_once(self) -> None:
-        codes = {"codes": [quick_hash("first"), quick_hash("second")]}
-        account, email = person(passwordHash=quick_hash(RIGHT), recoveryCodes=codes)
+    def with_codes(self) -> tuple[str, str]:
+        return person(
+            passwordHash=quick_hash(RIGHT),
+            totp={"secret": text(SECRET)},
+            recoveryCodes={"codes": [quick_hash("first"), quick_hash("second")]},
+        )
+
+    def test_a_recovery_code_and_a_pending_login_work_once(self) -> None:
+        account, email = self.with_codes()
+        post("log_in", FAILED, email=email, password=WRONG)
+        for forged in ("", "guessed", pend(email)[:-1]):
+            finish(forged, "second", FAILED)
+        self.assertEqual(finish(pending := pend(email), "second"), account)
+        finish(pending, "first", FAILED)
+        finish(pend(email), "second", FAILED)
+        self.assertEqual(finish(pend(email), "first"), account)
+
+    def test_a_link_is_only_a_first_factor(self) -> None:
+        account, email = self.with_codes()
+        answer = post("use_link", code=post("send_link", email=email)["code"])
+        self.assertEqual(list(answer), ["pending_login"])
+        self.assertEqual(finish(answer["pending_login"], "first"), account)
+
+    def test_ten_wrong_codes_lock_the_account_despite_right_passwords(self) -> None:
+        _, email = self.with_codes()
+        for pending in (pend(email) for _ in range(2)):
+            for _ in range(5):
+                finish(pending, "wrong", FAILED)
+        finish(pending, "first", FAILED)
         log_in(email, FAILED)
-        post("log_in", FAILED, email=email, password=WRONG, code="second")
-        self.assertEqual(log_in(email, code="second"), account)
-        log_in(email, FAILED, code="second")
-        self.assertEqual(log_in(email, code="first"), account)
 
 
 class Sessions(unittest.TestCase):
@@ -277,6 +369,14 @@ class Sessions(unittest.TestCase):
                 with refused:
                     self.assertEqual(refused.code, 403)
             post("refresh", FAILED, refresh_token=token)
+
+    def test_a_reused_token_ends_its_session(self) -> None:
+        stolen = token = post("refresh", refresh_token=self.token)["refresh_token"]
+        for _ in range(3):
+            token = post("refresh", refresh_token=token)["refresh_token"]
+        time.sleep(10.5)
+        post("refresh", "SESSION_TOKEN_REUSED", refresh_token=stolen)
+        post("refresh", FAILED, refresh_token=token)
 
     def test_devices_are_listed_and_ended(self) -> None:
         second, third = (post("log_in", email=self.email, password=RIGHT) for _ in "ab")
@@ -368,20 +468,21 @@ class Passkeys(unittest.TestCase):
         post("set_password", code=sign_up(self.email), password=RIGHT)
         self.assertEqual(log_in(self.email), self.account)
 
-    def test_an_imported_key_and_the_password_need_each_other(self) -> None:
+    def test_a_security_key_and_the_password_need_each_other(self) -> None:
         key = {
             "rawId": text(uuid.uuid4().bytes),
             "publicKey": self.stored()["publicKey"],
+            "secondFactor": True,
         }
-        account, email = person(passkey=key)
-        its = {"id": key["rawId"]}
-        post("use_passkey", FAILED, **self.passkey.sign() | its)
-        post("set_password", code=sign_up(email), password=RIGHT)
-        # The first success changes the key's flags, which must not change the rule.
+        account, email = person(passwordHash=quick_hash(RIGHT), passkey=key)
+        its, self.passkey.flags = {"id": key["rawId"]}, 0
+        # The first success changes the stored key, which must not change the rule.
         for _ in range(2):
-            log_in(email, FAILED)
-            post("use_passkey", FAILED, password=WRONG, **self.passkey.sign() | its)
-            answer = post("use_passkey", password=RIGHT, **self.passkey.sign() | its)
+            post("use_passkey", FAILED, **self.passkey.sign() | its)
+            post("use_passkey", FAILED, pending_login="guessed", **self.passkey.sign())
+            answer = post(
+                "use_passkey", pending_login=pend(email), **self.passkey.sign()
+            )
             self.assertEqual(answer["account"], account)
 
     def test_wrong_responses_are_refused(self) -> None:

@@ -40,7 +40,7 @@ class People:
         self.ended = threading.Event()
 
     def post(self, name: str, /, refusal: str = "", **fields: Any) -> Json:
-        """Calls the service, which has to refuse for this reason, or to succeed."""
+        """Calls the service, which has to refuse for one of these reasons, or to succeed."""
         began = time.monotonic()
         headers = {"Content-Type": "application/json"}
         body = json.dumps(fields).encode()
@@ -53,7 +53,7 @@ class People:
         took = time.monotonic() - began
         with self.lock:
             self.slowest[name] = max(self.slowest[name], round(took, 1))
-        assert answer.get("reason", "") == refusal, (name, answer)
+        assert answer.get("reason", "") in refusal.split("|"), (name, answer)
         return answer
 
     def go_through_everything(self) -> None:
@@ -63,16 +63,20 @@ class People:
         wrong = {"email": email, "password": "battery staple"}
 
         code = self.post("sign_up", email=email, name=f"Ada {word}")["code"]
-        self.post("set_password", "WRONG_CODE", code=code.split("-")[0], **wrong)
-        self.post("set_password", code=code, **right)
-        self.post("set_password", "VERIFICATION_CODE_USED", code=code, **wrong)
+        self.post("set_password", "WRONG_CODE", code=code.split("-")[0], password="a")
+        self.post("set_password", code=code, password=right["password"])
+        self.post("set_password", "VERIFICATION_CODE_USED", code=code, password="a")
         self.post("log_in", "LOGIN_FAILED", **wrong)
         first = self.post("log_in", **right)
         account, token = first["account"], first["refresh_token"]
         newer = self.post("refresh", refresh_token=token)["refresh_token"]
-        self.post("refresh", "LOGIN_FAILED", refresh_token=token)
+        # After an election, the ten seconds for two racing tabs may be over.
+        self.post("refresh", "LOGIN_FAILED|SESSION_TOKEN_REUSED", refresh_token=token)
+        link = self.post("send_link", email=email)["code"]
+        token = self.post("use_link", code=link)["refresh_token"]
         self.post("log_out", account=account)
-        self.post("refresh", "LOGIN_FAILED", refresh_token=newer)
+        for ended in (newer, token):
+            self.post("refresh", "LOGIN_FAILED", refresh_token=ended)
 
         passkey = Authenticator(self.origin, self.post)
         self.post("add_passkey", **passkey.register(account))
@@ -83,9 +87,8 @@ class People:
         self.post("use_passkey", "LOGIN_FAILED", **use)
 
         change = {"account": account, "old": email, "new": new_email}
-        self.post("new_email", "WRONG_CODE", code="guessed", **change)
-        code = self.post("new_email", **change)["code"]
-        self.post("new_email", code=code, **change)
+        self.post("confirm_email", "WRONG_CODE", code="guessed")
+        self.post("confirm_email", code=self.post("new_email", **change)["code"])
         self.post("log_in", "LOGIN_FAILED", **right)
         right["email"] = wrong["email"] = new_email
         assert self.post("log_in", **right)["account"] == account

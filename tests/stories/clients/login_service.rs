@@ -183,10 +183,10 @@ async fn people_from_other_services_log_in() {
 
     let email = "yuki@example.org";
     let sent = service.post("sign_up", &json!({ "email": email })).await;
-    let choice = json!({ "email": email, "code": sent["code"], "password": "battery staple" });
+    let choice = json!({ "code": sent["code"], "password": "battery staple" });
     let stored = service.post("set_password", &choice).await;
-    assert!(stored["credential"].is_object(), "{stored}");
     let yuki = json!({ "email": email, "password": "battery staple" });
     let id = "realms/default/accounts/5f0c8f1e-7f6e-4a53-9a43-0b8f6d1c2e11";
+    assert_eq!(stored["account"], id, "{stored}");
     assert_eq!(service.post("log_in", &yuki).await["account"], id);
 }
