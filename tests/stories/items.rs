@@ -299,6 +299,58 @@ async fn an_operator_lists_checks_rotates_and_ends_sessions() {
 const HASH: &str = "$pbkdf2-sha256$i=1000$c2FsdA$c3RhbmQtaW4gZm9yIGEgaGFzaA";
 
 /// A request from its JSON.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_rust_client_finishes_a_login_and_notices_a_reused_token() {
+    let cluster = Cluster::single().await;
+    let setup =
+        "holdfast collection set web --sessions --idle-timeout 1h && holdfast account create --id mia";
+    shell(&cluster, setup, true).await;
+    let (client, options) = (cluster.client(), CallOptions::default());
+    let (name, totp) = (
+        "realms/default/accounts/mia",
+        json!({ "secret": "c2VjcmV0c2VjcmV0c2VjcmV0" }),
+    );
+    let add = request(&json!({ "name": name, "credential": { "totp": totp } }));
+    client.add_credential(add, &options).await.unwrap();
+    let sessions = client.sessions("realms/default", "web", options.clone());
+    let read = request(&json!({ "name": name }));
+    let record = client.get_login_record(read, &options).await.unwrap();
+    let alone = request(&json!({ "method": "link", "session": { "json": "1" } }));
+    let refused = sessions.begin(&record, alone).await.unwrap_err();
+    assert_eq!(refused.reason, "SECOND_FACTOR_REQUIRED");
+
+    let pending = sessions.pend(&record, "link").await.unwrap();
+    assert!(
+        sessions
+            .finish(pending.as_str(), |_| None)
+            .await
+            .unwrap()
+            .is_none()
+    );
+    let right = |record: &v1::GetLoginRecordResponse| -> Option<v1::CompleteLoginRequest> {
+        assert_eq!(record.activity.as_ref().unwrap().second_factor_failures, 1);
+        let step = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() / 30;
+        let used =
+            json!({ "credentialId": record.credentials[0].credential_id, "timeStep": step.to_string() });
+        Some(request(
+            &json!({ "method": "totp", "totp": used, "session": { "json": "1" } }),
+        ))
+    };
+    let (first, _) = sessions.finish(pending.as_str(), right).await.unwrap().unwrap();
+    assert!(sessions.pending(pending.as_str()).await.unwrap().is_none());
+
+    let value = v1::update_item_request::Value::Json("2".into());
+    assert!(sessions.save(first.as_str(), value).await.unwrap());
+    let (second, _) = sessions.refresh(first.as_str(), &[]).await.unwrap().unwrap();
+    let (third, found) = sessions.refresh(second.as_str(), &[]).await.unwrap().unwrap();
+    assert_eq!(found.item.unwrap().value, Some(v1::item::Value::Json("2".into())));
+    // Until then, two tabs may race.
+    tokio::time::sleep(std::time::Duration::from_millis(10_500)).await;
+    let reused = sessions.refresh(second.as_str(), &[]).await.unwrap_err();
+    assert_eq!(reused.reason, "SESSION_TOKEN_REUSED");
+    assert!(sessions.check(third.as_str(), &[]).await.unwrap().is_none());
+}
+
 fn request<M: prost::Name + Default>(fields: &Value) -> M {
     holdfast_wire::json::to_message(fields).unwrap()
 }
