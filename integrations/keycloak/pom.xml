@@ -19,6 +19,8 @@
     <boot.version>3.5.16</boot.version>
     <keycloak.home>${project.build.directory}/dependency/keycloak-${keycloak.version}</keycloak.home>
     <keycloak.jars>${keycloak.home}/lib/lib/main/org.keycloak.keycloak</keycloak.jars>
+    <webauthn.jars>${keycloak.home}/lib/lib/main/com.webauthn4j.webauthn4j</webauthn.jars>
+    <webauthn.version>0.30.3.RELEASE</webauthn.version>
   </properties>
 
   <dependencies>
@@ -156,7 +158,7 @@
               <!-- The internal classes come from the same server that the tests run. -->
               <compilerArgs combine.children="append">
                 <arg>-classpath</arg>
-                <arg>${compile.classpath}${path.separator}${keycloak.jars}-model-storage-${keycloak.version}.jar${path.separator}${keycloak.jars}-model-storage-private-${keycloak.version}.jar${path.separator}${keycloak.jars}-services-${keycloak.version}.jar${path.separator}${keycloak.home}/lib/lib/main/org.eclipse.microprofile.config.microprofile-config-api-3.1.1.jar</arg>
+                <arg>${compile.classpath}${path.separator}${keycloak.jars}-model-storage-${keycloak.version}.jar${path.separator}${keycloak.jars}-model-storage-private-${keycloak.version}.jar${path.separator}${keycloak.jars}-services-${keycloak.version}.jar${path.separator}${keycloak.home}/lib/lib/main/org.eclipse.microprofile.config.microprofile-config-api-3.1.1.jar${path.separator}${webauthn.jars}-core-${webauthn.version}.jar${path.separator}${webauthn.jars}-util-${webauthn.version}.jar</arg>
               </compilerArgs>
             </configuration>
           </execution>

@@ -53,24 +53,23 @@ final class CredentialForms {
 
   private CredentialForms() {}
 
-  /** A key replaces the password only if it was registered for that through this provider. */
   static String typeOf(Credential stored) {
     return switch (stored.getValueCase()) {
       case PASSWORD_HASH -> PASSWORD;
       case TOTP -> APP;
       case RECOVERY_CODES -> RECOVERY;
-      case PASSKEY ->
-          !isForeignKey(stored) && stored.getPasskey().getUserVerified() ? PASSKEY : KEY;
+      case PASSKEY -> replacesPassword(stored.getPasskey()) ? PASSKEY : KEY;
       case VALUE_NOT_SET ->
           throw new ModelException(
               "the account has a kind of credential that needs a newer provider");
     };
   }
 
-  /** Whether it is a key from an import or from another service. */
-  static boolean isForeignKey(Credential stored) {
-    return stored.hasPasskey()
-        && !stored.getPasskey().getUserHandle().toStringUtf8().startsWith("f:");
+  /** A key replaces the password only if it was registered for that through this provider. */
+  private static boolean replacesPassword(Passkey key) {
+    return key.getUserHandle().toStringUtf8().startsWith("f:")
+        && key.getUserVerified()
+        && !key.getSecondFactor();
   }
 
   static CredentialModel toKeycloak(Credential stored) {
@@ -193,6 +192,7 @@ final class CredentialForms {
         .setAaguid(ByteString.fromHex(data.getAaguid().replace("-", "")))
         .setUserHandle(handle.substring(0, Math.min(handle.size(), HANDLE_BYTES_MAX)))
         .setUserVerified(model.getType().equals(PASSKEY))
+        .setSecondFactor(model.getType().equals(KEY))
         .build();
   }
 

@@ -189,7 +189,7 @@ public final class HoldfastProvider
 
   /** A login record without credentials has no secrets, and is not in the audit log. */
   private Account accountOf(GetLoginRecordResponse record) {
-    if (record.getSessionStamp().isEmpty()) {
+    if (!record.hasSecondFactorRequired()) {
       throw new IllegalStateException(
           "the Holdfast server is older than this provider; upgrade the servers first");
     }
@@ -288,6 +288,7 @@ public final class HoldfastProvider
     if (user.exists()) {
       new Sessions(user.rows, user.account()).guardLogin(user);
       user.stamp.guardLogin();
+      user.secondFactor.findLogin();
     }
     return user;
   }

@@ -1,5 +1,6 @@
 package dev.holdfast.keycloak;
 
+import dev.holdfast.Draft;
 import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountOrBuilder;
 import dev.holdfast.v1.Attribute;
@@ -41,6 +42,7 @@ final class HoldfastUser extends AccountAdapter {
 
   final Rows rows;
   final SessionStamp stamp;
+  final SecondFactor secondFactor;
 
   /** Why the roles of an import cannot be granted. A missing role may skip a step of a login. */
   private final Optional<String> doubt;
@@ -60,6 +62,7 @@ final class HoldfastUser extends AccountAdapter {
     super(provider.session, realm, provider.model, provider.holdfast, account);
     rows = new Rows(provider, realm);
     stamp = new SessionStamp(this, account);
+    secondFactor = new SecondFactor(this);
     defaults = new Defaults(rows);
     ImportedRoles imported = new ImportedRoles(rows, account);
     doubt = imported.adopt(this::userIds);
@@ -71,7 +74,8 @@ final class HoldfastUser extends AccountAdapter {
               return null;
             });
       }
-      hasLostSession = new Sessions(rows, account).endIfUnmerged();
+      hasLostSession = new Takeovers(rows).settle(account, this::userIds);
+      hasLostSession |= new Sessions(rows, account).endIfUnmerged();
     }
   }
 
@@ -96,10 +100,15 @@ final class HoldfastUser extends AccountAdapter {
   @Override
   public String getEmail() {
     if (!mayIssueLinks) {
-      new Sessions(rows, account()).awaitValidLinks(readMs);
+      new MailedLinks(rows, getId()).awaitValid(readMs);
       mayIssueLinks = true;
     }
     return super.getEmail();
+  }
+
+  /** This request has mailed a link. */
+  void noteMail() {
+    new MailedLinks(rows, getId()).noteMail(stamp.value(), readMs);
   }
 
   Credentials credentials() {
@@ -160,21 +169,31 @@ final class HoldfastUser extends AccountAdapter {
                 + doubt.orElse("only `holdfast account unrestrict` lifts " + others));
       }
     }
-    edit(
-        draft -> {
-          List<Restriction> kept =
-              draft.account().getRestrictionsList().stream()
-                  .filter(one -> !enabled || !LIFTABLE.contains(one.getCode()))
-                  .toList();
-          draft.account().clearRestrictions().addAllRestrictions(kept);
-          if (!enabled && kept.stream().noneMatch(one -> one.getCode().equals(RESTRICTION))) {
-            draft.account().addRestrictionsBuilder().setCode(RESTRICTION);
-          }
-        });
+    edit(enabled ? HoldfastUser::enable : HoldfastUser::disable);
+  }
+
+  private static void enable(Draft draft) {
+    List<Restriction> kept =
+        draft.account().getRestrictionsList().stream()
+            .filter(one -> !LIFTABLE.contains(one.getCode()))
+            .toList();
+    draft.account().clearRestrictions().addAllRestrictions(kept);
+    LIFTABLE.forEach(draft::lifting);
+  }
+
+  private static void disable(Draft draft) {
+    if (draft.account().getRestrictionsList().stream()
+        .noneMatch(one -> one.getCode().equals(RESTRICTION))) {
+      draft.account().addRestrictionsBuilder().setCode(RESTRICTION);
+    }
   }
 
   @Override
   public Stream<String> getRequiredActionsStream() {
+    return secondFactor.guard(requiredActions());
+  }
+
+  private Stream<String> requiredActions() {
     return Stream.concat(
             Stream.concat(importedActions(account()).stream(), presumedActions().stream()),
             ofAll(rows.tables()::getRequiredActionsStream))
@@ -199,7 +218,7 @@ final class HoldfastUser extends AccountAdapter {
 
   @Override
   public void removeRequiredAction(String action) {
-    if (userIds().size() > 1 && getRequiredActionsStream().toList().contains(action)) {
+    if (userIds().size() > 1 && requiredActions().toList().contains(action)) {
       noteIfMerged(MergeNotes.action(action));
     }
     userIds().forEach(id -> rows.tables().removeRequiredAction(realm, id, action));

@@ -123,6 +123,13 @@ record Links(HoldfastProvider provider, RealmModel realm) {
         });
   }
 
+  /** Removes all links that Keycloak stores under this ID. */
+  void removeRows(String userId) {
+    for (var link : rows().tables().getFederatedIdentitiesStream(userId, realm).toList()) {
+      removeRow(userId, link.getIdentityProvider());
+    }
+  }
+
   private void removeRow(String userId, String alias) {
     rows().tables().removeFederatedIdentity(realm, userId, alias);
     rows()

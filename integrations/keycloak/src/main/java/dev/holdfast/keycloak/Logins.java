@@ -6,6 +6,8 @@ import static dev.holdfast.keycloak.CredentialForms.PASSKEY;
 import static dev.holdfast.keycloak.CredentialForms.PASSWORD;
 import static dev.holdfast.keycloak.CredentialForms.RECOVERY;
 
+import com.google.protobuf.ByteString;
+import com.webauthn4j.util.exception.WebAuthnException;
 import dev.holdfast.HoldfastException;
 import dev.holdfast.passwords.Passwords;
 import dev.holdfast.v1.Credential;
@@ -18,13 +20,12 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.Set;
 import java.util.function.BooleanSupplier;
-import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.keycloak.credential.CredentialInput;
 import org.keycloak.credential.CredentialModel;
 import org.keycloak.credential.OTPCredentialProvider;
+import org.keycloak.credential.WebAuthnCredentialModelInput;
 import org.keycloak.credential.hash.PasswordHashProvider;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.OTPPolicy;
@@ -35,6 +36,13 @@ import org.keycloak.models.credential.PasswordCredentialModel;
 /** Checks what a person presents, in the steps that docs/logins.md describes. */
 final class Logins {
   private static final System.Logger LOG = System.getLogger(Logins.class.getName());
+  private static final Map<String, String> METHODS =
+      Map.of(APP, "totp", RECOVERY, "recovery_code", KEY, "passkey", PASSKEY, "passkey");
+
+  /** Where WebAuthn's authenticator data has its flags, and the flag UV. */
+  private static final int FLAGS_AT = 32;
+
+  private static final int USER_VERIFIED = 4;
 
   private final KeycloakSession session;
   private final RealmModel realm;
@@ -57,16 +65,79 @@ final class Logins {
     if (PASSWORD.equals(input.getType())) {
       return input.getChallengeResponse() != null && checkPassword(input.getChallengeResponse());
     }
-    if (!vault.isActive()) {
+    String method = METHODS.get(input.getType());
+    if (method == null) {
+      return vault.isActive() && byKeycloak.getAsBoolean();
+    }
+    boolean hasFirst = user.secondFactor.followsFirstFactor(input.getType());
+    if (!hasFirst && !PASSKEY.equals(input.getType())) {
+      // Its failures would either have no limit, or let a stranger lock the account.
+      LOG.log(
+          Level.WARNING,
+          user.account().getName()
+              + " cannot log in: this flow must ask for a first factor before "
+              + input.getType());
       return false;
     }
-    return switch (input.getType()) {
-      case APP -> record("totp", matchesApp(input));
-      case RECOVERY ->
-          record("recovery_code", matchesRecoveryCode(input.getChallengeResponse(), byKeycloak));
-      case KEY, PASSKEY -> record("passkey", byKeycloak.getAsBoolean());
-      default -> byKeycloak.getAsBoolean();
-    };
+    if (hasFirst) {
+      login.getOtherFactorsBuilder().setFirstFactorVerified(true);
+    }
+    if (!vault.isActive() || !checkFactor(method, input, byKeycloak)) {
+      return false;
+    }
+    if (hasFirst || hasVerifiedUser(input)) {
+      user.secondFactor.noteSatisfied();
+    }
+    return true;
+  }
+
+  private boolean checkFactor(String method, CredentialInput input, BooleanSupplier byKeycloak) {
+    boolean isRight =
+        switch (input.getType()) {
+          case APP -> matchesApp(input);
+          case RECOVERY -> matchesRecoveryCode(input.getChallengeResponse(), byKeycloak);
+          default -> matchesKey(input, byKeycloak);
+        };
+    if (isRight && login.getUsedCase() == RecordLoginRequest.UsedCase.USED_NOT_SET) {
+      return recordWithoutProof(method);
+    }
+    return record(method, isRight)
+        || login.hasTotp() && realm.getOTPPolicy().isCodeReusable() && recordWithoutProof(method);
+  }
+
+  /** Holdfast cannot use up a credential in Keycloak's table, or a code that may be reused. */
+  private boolean recordWithoutProof(String method) {
+    login.clearUsed().getOtherFactorsBuilder().setSecondFactorWaiver("keycloak_credential");
+    return record(method, true);
+  }
+
+  private boolean matchesKey(CredentialInput input, BooleanSupplier byKeycloak) {
+    boolean isRight;
+    try {
+      isRight = byKeycloak.getAsBoolean();
+    } catch (WebAuthnException wrong) {
+      record(METHODS.get(KEY), false);
+      throw wrong;
+    }
+    // Keycloak reports no use of a key that has no counter.
+    if (isRight && !login.hasPasskey() && input instanceof WebAuthnCredentialModelInput key) {
+      ByteString rawId = ByteString.copyFrom(key.getAuthenticationRequest().getCredentialId());
+      vault.secrets().stream()
+          .filter(one -> one.hasPasskey() && one.getPasskey().getRawId().equals(rawId))
+          .findFirst()
+          .ifPresent(one -> useKey(one.getCredentialId(), 0));
+    }
+    if (login.hasPasskey()) {
+      login.getPasskeyBuilder().setUserVerified(hasVerifiedUser(input));
+    }
+    return isRight;
+  }
+
+  /** Whether it is a passkey that has asked for a PIN or the like. The flag is signed. */
+  private static boolean hasVerifiedUser(CredentialInput input) {
+    return input instanceof WebAuthnCredentialModelInput key
+        && PASSKEY.equals(key.getType())
+        && (key.getAuthenticationRequest().getAuthenticatorData()[FLAGS_AT] & USER_VERIFIED) != 0;
   }
 
   /** Keycloak has verified a signature with this counter. */
@@ -92,29 +163,13 @@ final class Logins {
         .orElseGet(() -> matchesRow(password, model.get()))) {
       return record("password", false);
     }
-    Set<String> factors =
-        user.credentials()
-            .types()
-            .filter(type -> !type.startsWith(PASSWORD))
-            .collect(Collectors.toSet());
-    if (vault.secrets().stream().anyMatch(CredentialForms::isForeignKey)
-        && !new Flows(session, realm).asksFor(factors)) {
-      LOG.log(
-          Level.WARNING,
-          user.account().getName()
-              + " cannot log in: it has a security key, and this flow asks for none of its second"
-              + " factors");
-      return false;
-    }
     own.ifPresent(
         one ->
             login
                 .getPasswordBuilder()
                 .setCredentialId(one.getCredentialId())
                 .setEtag(one.getEtag()));
-    // A success would reset the count of failures, and so allow endless guesses of a code.
-    // The flow may ask for no code, so a lock or reset during the hashing must still count here.
-    if (!(factors.isEmpty() ? record("password", true) : vault.stillAdmits(own))) {
+    if (!(user.secondFactor.isRequired() ? vault.begin("password") : record("password", true))) {
       return false;
     }
     // A new hash would make an expired password look new.
@@ -164,7 +219,7 @@ final class Logins {
             .filter(id -> chosen.isEmpty() || chosen.equals(id))
             .anyMatch(id -> uses.containsKey(id) || matchesAppRow(id, code));
     // Several apps may have one secret, even in both stores. The first one uses the code up.
-    if (isRight && !policy.isCodeReusable()) {
+    if (isRight) {
       uses.values().stream().findFirst().ifPresent(login::setTotp);
     }
     return isRight;

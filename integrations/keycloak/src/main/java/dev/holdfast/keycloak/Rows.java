@@ -62,6 +62,11 @@ record Rows(HoldfastProvider provider, RealmModel realm) {
     return tables().getAttributes(realm, userId).getOrDefault(NOTE + name, List.of());
   }
 
+  /** The number in a note, or 0. Requests at the same time may each have left a value. */
+  long highestNote(String userId, String name) {
+    return note(userId, name).stream().mapToLong(Long::parseLong).max().orElse(0);
+  }
+
   /** The values of all notes whose name has this prefix. */
   Stream<String> notes(String userId, String prefix) {
     return tables().getAttributes(realm, userId).entrySet().stream()

@@ -8,22 +8,14 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.locks.LockSupport;
 import java.util.stream.Stream;
-import org.keycloak.authentication.actiontoken.idpverifyemail.IdpVerifyAccountLinkActionTokenHandler;
-import org.keycloak.authentication.authenticators.broker.AbstractIdpAuthenticator;
-import org.keycloak.authentication.authenticators.broker.util.SerializedBrokeredIdentityContext;
 import org.keycloak.common.util.Time;
-import org.keycloak.jose.jws.JWSInput;
-import org.keycloak.jose.jws.JWSInputException;
 import org.keycloak.models.Constants;
 import org.keycloak.models.KeycloakSession;
 import org.keycloak.models.RealmModel;
 import org.keycloak.models.UserModel;
 import org.keycloak.models.UserSessionModel;
 import org.keycloak.models.UserSessionProvider;
-import org.keycloak.representations.JsonWebToken;
 import org.keycloak.services.ErrorPageException;
 import org.keycloak.services.messages.Messages;
 import org.keycloak.sessions.AuthenticationSessionModel;
@@ -39,11 +31,10 @@ import org.keycloak.sessions.AuthenticationSessionModel;
 record Sessions(Rows rows, AccountOrBuilder account) {
   private static final System.Logger LOG = System.getLogger(Sessions.class.getName());
   private static final String CHECKED = "checked";
-
-  /** The last second whose action tokens are refused. Each mailed link has such a token. */
-  private static final String LINKS_ENDED = "links-ended";
-
   private static final long CLOCK_SKEW_S_MAX = 60;
+
+  /** Ends the name of a login's note with the {@code secure_time} that it began with. */
+  private static final String SECURED = ":secured";
 
   boolean areCurrent() {
     return checked() == account.getRevision();
@@ -64,7 +55,9 @@ record Sessions(Rows rows, AccountOrBuilder account) {
     MergeCheck check = MergeCheck.since(rows.provider().holdfast, account.getAccountId(), checked);
     // With a note, no session has begun since the undoing, whatever the clocks say.
     Optional<Instant> until = check.undoneBy().map(time -> checked > 0 ? Instant.MAX : time);
-    boolean hasEnded = until.isPresent() && rows.apart(own -> end(own, until.get()));
+    String why = "a merge was undone, or its history has a gap";
+    boolean hasEnded =
+        until.isPresent() && rows.apart(own -> new Sessions(own, account).end(until.get(), why));
     // MergeNotes has looked for undos only up to the revision of this request's account.
     long seen = Math.min(check.revision(), Math.max(checked, account.getRevision()));
     // Sessions may be in another store than the note, so it follows once they are gone.
@@ -80,7 +73,7 @@ record Sessions(Rows rows, AccountOrBuilder account) {
   }
 
   /** A login has no session before its last page. So it keeps the revision that it began with. */
-  void guardLogin(UserModel user) {
+  void guardLogin(HoldfastUser user) {
     KeycloakSession session = rows.provider().session;
     AuthenticationSessionModel login = session.getContext().getAuthenticationSession();
     if (login == null) {
@@ -88,45 +81,23 @@ record Sessions(Rows rows, AccountOrBuilder account) {
     }
     String name = "holdfast:" + userId();
     String began = login.getAuthNote(name);
+    String secured = account.hasSecureTime() ? Long.toString(Takeovers.securedMs(account)) : null;
     if (began == null) {
       login.setAuthNote(name, Long.toString(account.getRevision()));
+      login.setAuthNote(name + SECURED, secured);
       new Logouts(session).noteAddress(login);
     }
+    MailedLinks links = new MailedLinks(rows, userId());
     List<String> keys =
         session.getContext().getUri().getQueryParameters().getOrDefault(Constants.KEY, List.of());
-    if (keys.stream().anyMatch(this::isEndedLink)
+    if (keys.stream().anyMatch(key -> links.isEnded(key, user.stamp))
+        || !Objects.equals(secured, login.getAuthNote(name + SECURED))
         || began != null && isUnmergedSince(Long.parseLong(began))) {
       // The error page would read the login's user again.
       session.getContext().setAuthenticationSession(null);
       throw new ErrorPageException(session, Response.Status.BAD_REQUEST, Messages.EXPIRED_CODE);
     }
-    dropOldConfirmation(login, user);
-  }
-
-  /** Keycloak remembers for some minutes that a mail has confirmed a link to a social login. */
-  private void dropOldConfirmation(AuthenticationSessionModel login, UserModel user) {
-    var social =
-        SerializedBrokeredIdentityContext.readFromAuthenticationSession(
-            login, AbstractIdpAuthenticator.BROKERED_CONTEXT_NOTE);
-    long oldestS =
-        Time.currentTimeMillis() / 1_000 - rows.realm().getActionTokenGeneratedByUserLifespan();
-    if (social != null && linksEndedS() >= oldestS) {
-      KeycloakSession session = rows.provider().session;
-      var broker = session.identityProviders().getByAlias(social.getIdentityProviderId());
-      // Asking for the confirmation uses it up.
-      IdpVerifyAccountLinkActionTokenHandler.runIfUserVerified(
-          session, user, broker, social.getBrokerUserId(), () -> {});
-    }
-  }
-
-  /** Tokens count whole seconds, so a new link must wait if the old ones have only just ended. */
-  void awaitValidLinks(long readMs) {
-    if (linksEndedS() >= readMs / 1_000) {
-      long nextMs = (Time.currentTimeMillis() / 1_000 + 1) * 1_000;
-      while (Time.currentTimeMillis() < nextMs) {
-        LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(nextMs - Time.currentTimeMillis()));
-      }
-    }
+    links.dropOldConfirmation(login, user);
   }
 
   private boolean isUnmergedSince(long revision) {
@@ -136,17 +107,6 @@ record Sessions(Rows rows, AccountOrBuilder account) {
             .isPresent();
   }
 
-  /** Keycloak checks the signature itself. */
-  private boolean isEndedLink(String key) {
-    try {
-      JsonWebToken token = new JWSInput(key).readJsonContent(JsonWebToken.class);
-      return userId().equals(token.getSubject())
-          && Objects.requireNonNullElse(token.getIat(), 1L) <= linksEndedS();
-    } catch (JWSInputException noToken) {
-      return false;
-    }
-  }
-
   private void endLinks(long checked, MergeCheck check) {
     long nowS = Time.currentTimeMillis() / 1_000;
     // Another request has been faster, and may have issued a new link since.
@@ -154,23 +114,24 @@ record Sessions(Rows rows, AccountOrBuilder account) {
       return;
     }
     long untilS = check.undoneBy().orElseThrow().getEpochSecond();
+    MailedLinks links = new MailedLinks(rows, userId());
     // With a note, no link has been issued since the undoing.
     if (checked > 0) {
       untilS += CLOCK_SKEW_S_MAX;
-      // Keycloak would offer to send a new link to this address.
-      rows.tables().removeAttribute(rows.realm(), userId(), UserModel.EMAIL_PENDING);
+      links.forgetPendingAddress();
     }
-    rows.setNote(userId(), LINKS_ENDED, List.of(Long.toString(Math.min(nowS, untilS))));
+    links.endThrough(Math.min(nowS, untilS));
   }
 
-  private boolean end(Rows own, Instant until) {
-    RealmModel realm = own.realm();
-    UserModel user = own.provider().session.users().getUserById(realm, userId());
+  /** Returns whether a session had begun by then. The rows must be {@link Rows#apart}. */
+  boolean end(Instant until, String why) {
+    RealmModel realm = rows.realm();
+    UserModel user = rows.provider().session.users().getUserById(realm, userId());
     if (user == null) {
       // The account was deleted meanwhile, and may come back.
       throw new IllegalStateException("cannot end the sessions of " + account.getName());
     }
-    UserSessionProvider store = own.provider().session.sessions();
+    UserSessionProvider store = rows.provider().session.sessions();
     List<UserSessionModel> older =
         Stream.concat(
                 store.getUserSessionsStream(realm, user),
@@ -180,29 +141,18 @@ record Sessions(Rows rows, AccountOrBuilder account) {
     if (older.isEmpty()) {
       return false;
     }
-    new Logouts(own.provider().session).end(older);
-    LOG.log(
-        Level.INFO,
-        account.getName() + " is logged out: a merge was undone, or its history has a gap");
+    new Logouts(rows.provider().session).end(older);
+    LOG.log(Level.INFO, account.getName() + " is logged out: " + why);
     return true;
   }
 
   /** The revision up to which the user's changes were checked, or 0. */
   static long checked(Rows rows, String userId) {
-    return highest(rows.note(userId, CHECKED));
+    return rows.highestNote(userId, CHECKED);
   }
 
   private long checked() {
     return checked(rows, userId());
-  }
-
-  private long linksEndedS() {
-    return highest(rows.note(userId(), LINKS_ENDED));
-  }
-
-  /** Requests at the same time may each have left a value. */
-  private static long highest(List<String> values) {
-    return values.stream().mapToLong(Long::parseLong).max().orElse(0);
   }
 
   private String userId() {

@@ -5,6 +5,7 @@ import dev.holdfast.HoldfastException;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.AddCredentialRequest;
 import dev.holdfast.v1.AddCredentialResponse;
+import dev.holdfast.v1.BeginLoginRequest;
 import dev.holdfast.v1.Credential;
 import dev.holdfast.v1.CredentialKind;
 import dev.holdfast.v1.CredentialServiceGrpc;
@@ -21,6 +22,7 @@ import java.util.List;
 import java.util.Optional;
 import java.util.Set;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.BooleanSupplier;
 import java.util.function.LongSupplier;
 
 /** The credentials that one account has in Holdfast. A request reads them once, until it writes. */
@@ -30,8 +32,13 @@ final class Vault {
     void write(boolean mayEndSessions, LongSupplier change);
   }
 
-  private static final Set<String> USED_OR_CHANGED =
-      Set.of("CREDENTIAL_USED", "ETAG_MISMATCH", "STATE_FORBIDS");
+  private static final Set<String> REFUSED_LOGIN =
+      Set.of(
+          "CREDENTIAL_USED",
+          "ETAG_MISMATCH",
+          "SECOND_FACTOR_REQUIRED",
+          "SESSION_STAMP_OUTDATED",
+          "STATE_FORBIDS");
 
   private final Holdfast holdfast;
   private final String name;
@@ -76,13 +83,6 @@ final class Vault {
 
   boolean isActive() {
     return read().getState() == AccountState.ACCOUNT_STATE_ACTIVE;
-  }
-
-  /** Reads again whether the account is active, and has this credential unchanged. */
-  boolean stillAdmits(Optional<Credential> checked) {
-    forget();
-    Optional<Credential> now = checked.flatMap(one -> find(one.getCredentialId()));
-    return isActive() && now.map(Credential::getEtag).equals(checked.map(Credential::getEtag));
   }
 
   /** Returns the ID of the new credential. */
@@ -146,15 +146,37 @@ final class Vault {
     if (login.hasRecoveryCode()) {
       forget();
     }
+    // Until an upgrade is finalized, Holdfast also records a success of a restricted account.
+    return isAccepted(
+        () ->
+            holdfast.call(CredentialServiceGrpc.getRecordLoginMethod(), login.build()).getState()
+                    == AccountState.ACCOUNT_STATE_ACTIVE
+                && isSuccess);
+  }
+
+  /**
+   * Whether a login may go on to its second factor, after a first one that was checked against this
+   * vault. Keycloak keeps the unfinished login, with its own timeouts, so the token is not needed.
+   */
+  boolean begin(String method) {
+    var request =
+        BeginLoginRequest.newBuilder()
+            .setName(name)
+            .setMethod(method)
+            .setSessionStamp(read().getSessionStamp())
+            .build();
+    return isAccepted(
+        () -> holdfast.call(CredentialServiceGrpc.getBeginLoginMethod(), request).hasExpireTime());
+  }
+
+  private static boolean isAccepted(BooleanSupplier call) {
     try {
-      return holdfast.call(CredentialServiceGrpc.getRecordLoginMethod(), login.build()).getState()
-              == AccountState.ACCOUNT_STATE_ACTIVE
-          && isSuccess;
+      return call.getAsBoolean();
     } catch (HoldfastException.NotFound gone) {
       return false;
     } catch (HoldfastException.Conflict refused) {
       // Other conflicts, such as a fence, must not look like a wrong password.
-      if (!USED_OR_CHANGED.contains(refused.reason())) {
+      if (!REFUSED_LOGIN.contains(refused.reason())) {
         throw refused;
       }
       return false;

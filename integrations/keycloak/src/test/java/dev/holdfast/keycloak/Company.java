@@ -23,8 +23,8 @@ final class Company implements AutoCloseable {
   /** The collection of the library's sessions. */
   static final String SESSIONS = "devices";
 
-  /** A collection that is not declared with {@code --sessions}. */
-  static final String PLAIN = "api_tokens";
+  /** A collection of tokens, which are no sessions. */
+  static final String TOKENS = "api_tokens";
 
   final Realm realm;
   final Map<String, String> variables;
@@ -43,13 +43,17 @@ final class Company implements AutoCloseable {
     Path key = Files.writeString(directory.resolve("backup.key"), "ab".repeat(32));
     variables =
         Map.of(
-            "HOLDFAST_ENDPOINTS", client,
-            "HOLDFAST_ADMIN_ENDPOINTS", admin,
-            "HOLDFAST_BACKUP_KEY_FILE", key.toString(),
-            "HOLDFAST_TIMEOUT", "2m");
+            "HOLDFAST_ENDPOINTS",
+            client,
+            "HOLDFAST_ADMIN_ENDPOINTS",
+            admin,
+            "HOLDFAST_BACKUP_KEY_FILE",
+            key.toString(),
+            "HOLDFAST_TIMEOUT",
+            "2m");
     serve(configure(true));
     run("holdfast collection set " + SESSIONS + " --sessions --default-ttl 30m");
-    run("holdfast collection set " + PLAIN + " --unique-keys true --default-ttl 30m");
+    run("holdfast collection set " + TOKENS + " --unique-keys true --tokens true");
     run(Processes.block(Path.of("../../docs/spring.md"), "sh", "collection set"));
     // The cluster keeps no log from before its own first backup.
     Processes.await(

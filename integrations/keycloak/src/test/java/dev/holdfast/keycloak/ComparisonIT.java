@@ -68,6 +68,9 @@ class ComparisonIT {
     }
     // The social link is a verified identifier, so the provider mails no unverified address.
     String unverified = realm.store() == null ? "verify-email" : "login";
+    // With the provider, neither a social login nor a mailbox replaces the second factor.
+    String oneFactor =
+        realm.store() == null ? "in, reset config-totp" : "error, reset update-password";
     assertEquals(
         """
         usual: form in, grant in, social in, reset update-password
@@ -75,9 +78,9 @@ class ComparisonIT {
         temporary: form update-password, grant refused, social update-password, \
         reset update-password
         unset: form verify-email, grant refused, social verify-email, reset %s
-        app: form otp, grant refused, social in, reset config-totp
+        app: form otp, grant refused, social %s
         """
-            .formatted(unverified),
+            .formatted(unverified, oneFactor),
         table.toString());
     assertEquals("in", realm.form("temporary").newPassword("second").page());
     assertEquals("in", realm.grant("temporary", "second"));
@@ -127,7 +130,7 @@ class ComparisonIT {
     assertEquals("in", imported.sign(realm.form("keyed"), "keyed", 2).page());
     assertEquals("webauthn-error", imported.sign(realm.form("keyed"), "keyed", 2).page());
     assertEquals("in", created.sign(realm.form("keyed2"), "", 2).page());
-    // This flow has no step for a key, so the provider refuses an imported one.
+    // This flow has no step for a key, so the provider refuses the login.
     assertEquals(realm.store() == null ? "in" : "refused", realm.grant("keyed", PASSWORD));
   }
 
@@ -412,7 +415,11 @@ class ComparisonIT {
                     draft.account().getRestrictionsList().stream()
                         .filter(one -> !one.getCode().equals("login_failures"))
                         .toList();
-                draft.account().clearRestrictions().addAllRestrictions(kept);
+                draft
+                    .lifting("login_failures")
+                    .account()
+                    .clearRestrictions()
+                    .addAllRestrictions(kept);
               });
     }
   }

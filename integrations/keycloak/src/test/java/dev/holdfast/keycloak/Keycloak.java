@@ -267,9 +267,13 @@ final class Keycloak {
     return component;
   }
 
-  /** Runs the commands of docs/keycloak.md that contain this text. */
+  /** The commands of docs/keycloak.md that contain this text. */
+  static String page(String text) throws Exception {
+    return Processes.block(Path.of("../../docs/keycloak.md"), "bash", text);
+  }
+
   void runPage(String text) throws Exception {
-    run(Processes.block(Path.of("../../docs/keycloak.md"), "bash", text));
+    run(page(text));
   }
 
   /** Runs commands of a page, with this cluster and its files in place of the examples. */

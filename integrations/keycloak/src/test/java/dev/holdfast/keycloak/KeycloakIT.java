@@ -304,8 +304,7 @@ class KeycloakIT {
   void thePageAlsoSetsUpASecondRealm() throws Exception {
     Realm outlet = new Realm(keycloak, "outlet", "default");
     outlet.create(List.of());
-    String page = Processes.block(Path.of("../../docs/keycloak.md"), "bash", "create components");
-    keycloak.run(page.replace("shop", "outlet"));
+    keycloak.run(Keycloak.page("create components").replace("shop", "outlet"));
     outlet.load(People.user("second"));
     assertEquals("in", outlet.grant("second", People.PASSWORD));
     outlet.admin("DELETE", "", "");
@@ -353,8 +352,8 @@ class KeycloakIT {
             "kurt",
             "credentials",
             List.of(People.hash(People.PASSWORD), new SecurityKey().credential("webauthn"))));
-    assertEquals("login", shop.form("kurt").page());
-    assertTrue(keycloak.log().contains("kurt cannot log in: it has a security key"));
+    assertTrue(shop.form("kurt").lacksSecondFactor());
+    assertTrue(keycloak.log().contains("kurt cannot log in: it requires a second factor"));
   }
 
   private static void assertAnOldPasswordExpiresAndNoRoleIsAdded(Realm shop) throws Exception {

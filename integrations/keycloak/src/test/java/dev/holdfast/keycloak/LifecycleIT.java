@@ -105,7 +105,7 @@ class LifecycleIT {
         Realm.roles(realm.tokens("survivor", PASSWORD + "&otp=" + code(secret, 1)))
             .contains("editor"));
     assertTrue(realm.names("/roles/editor/users").contains("survivor"));
-    assertEquals("in", realm.social("merged").page());
+    assertTrue(realm.social("merged").lacksSecondFactor());
     // The follower's note takes over from the history once it has passed the merge.
     realm.load(user("later"));
     purge(realm, "later");
@@ -122,9 +122,10 @@ class LifecycleIT {
     realm.command("account", "undelete", "merged");
     assertEquals("otp", realm.form("merged").page());
     assertTrue(isEditor("merged"));
-    assertEquals("in", realm.social("merged").page());
+    assertTrue(realm.social("merged").lacksSecondFactor());
     realm.admin("PUT", realm.path("merged") + "/disable-credential-types", List.of("otp"));
     assertEquals("in", realm.form("merged").page());
+    assertEquals("in", realm.social("merged").page());
   }
 
   /** The certificate of "unfollowed" cannot follow changes, so the request itself must notice. */
@@ -213,7 +214,7 @@ class LifecycleIT {
     shop.admin("PUT", host, Map.of("credentials", List.of(app("hotp"))));
     shop.admin("PUT", host + "/reset-password", Map.of("value", "shared"));
     assertEquals(3, shop.admin("GET", host + "/credentials", "").size());
-    assertEquals("in", shop.social("during-" + name).page());
+    assertTrue(shop.social("during-" + name).lacksSecondFactor());
     assertEquals("otp", shop.form("host", "shared", "").page());
 
     shop.command("account", "unmerge", "lodger");
@@ -326,6 +327,52 @@ class LifecycleIT {
     assertEquals("refused", realm.grant("paused", PASSWORD));
   }
 
+  @Test
+  void enablingLiftsOnlyKeycloaksRestrictionsAndDisablingShortensNone() throws Exception {
+    realm.load(user("mixed"));
+    accounts.restrict("mixed", "login_failures");
+    accounts.restrict("mixed", "fraud");
+    realm.admin("PUT", realm.path("mixed"), Map.of("enabled", false));
+    var all = accounts.get("mixed").orElseThrow().getRestrictionsList();
+    assertEquals(3, all.stream().filter(one -> !one.hasExpireTime()).count());
+    assertTrue(realm.refusal("PUT", realm.path("mixed"), user("mixed")).contains("[fraud]"));
+    assertEquals(all, accounts.get("mixed").orElseThrow().getRestrictionsList());
+    accounts.unrestrict("mixed", "fraud");
+    realm.enable("mixed");
+    assertEquals("in", realm.grant("mixed", PASSWORD));
+  }
+
+  @Test
+  void mailedLinksEndWithTheSessionsUnlessTheyOnlyVerify() throws Exception {
+    Realm shop = unfollowed;
+    shop.load(user("posted", "emailVerified", false));
+    String path = shop.path("posted");
+    Callable<String> last = () -> keycloak.mailbox.links.get("posted@example.com");
+    shop.open("forgot-credentials", "").submit("username", "posted");
+    String reset = last.call();
+    shop.admin("PUT", path + "/execute-actions-email", List.of("UPDATE_PASSWORD"));
+    String actions = last.call();
+    shop.admin("PUT", path + "/send-verify-email", "");
+    assertEquals("info", new Visit().open(actions).page());
+    shop.command("account", "end-sessions", "posted");
+    assertEquals("error", new Visit().open(reset).page());
+    assertEquals("error", new Visit().open(actions).page());
+    assertEquals("info", new Visit().open(last.call()).page());
+    // Tokens count whole seconds.
+    Thread.sleep(1_100);
+    shop.admin("PUT", path + "/execute-actions-email", List.of("UPDATE_PASSWORD"));
+    assertEquals("info", new Visit().open(last.call()).page());
+    assertEquals("error", new Visit().open(actions).page());
+
+    shop.command("account", "end-sessions", "posted");
+    changeAction("UPDATE_EMAIL", Map.of("enabled", true, "config", Map.of("verifyEmail", "true")));
+    shop.form("posted", PASSWORD, "&kc_action=UPDATE_EMAIL").submit("email", "moved@example.net");
+    String move = keycloak.mailbox.links.get("moved@example.net");
+    shop.command("account", "end-sessions", "posted");
+    assertEquals("error", new Visit().open(move).page());
+    changeAction("UPDATE_EMAIL", Map.of("enabled", false));
+  }
+
   /** Release 0.4.0 gave these users the current default groups, and no rows. */
   @Test
   void accountsThatAreOlderThanTheProviderKeepItsFirstDefaults() throws Exception {
@@ -349,7 +396,7 @@ class LifecycleIT {
       realm.load(
           user(name, "credentials", List.of(), "requiredActions", profile),
           user(name + "-old", "requiredActions", List.of("UPDATE_PASSWORD")));
-      realm.command("account", "merge", name, name + "-old");
+      realm.command("account", "merge", name, name + "-old", "--keep-survivor-values");
     }
     // The survivor's own action comes first, and the other one outlasts that visit.
     assertEquals("update-password", realm.form("asked").submit("firstName", "Ann").page());
@@ -456,28 +503,27 @@ class LifecycleIT {
     realm.load(user("clumsy", "credentials", List.of(hash(PASSWORD), People.recoveryCodes("ONE"))));
     assertEquals("in", realm.grant("clumsy", PASSWORD));
     realm.grant("clumsy", "wrong");
-    assertEquals("recovery-authn-code-input", realm.form("clumsy").page());
     assertEquals(1, activity("clumsy").getFailuresSinceSuccess());
     assertEquals("in", realm.grant("clumsy", PASSWORD));
     assertEquals(0, activity("clumsy").getFailuresSinceSuccess());
   }
 
-  /** The password grant asks for no recovery code, so no later step would notice the lock. */
+  /** The form for a code would tell the guesser that this password was right. */
   @Test
   void aLockThatBeginsDuringTheHashingCounts() throws Exception {
     // A lock may come too late for a quick hash, so each round has a slower one.
     for (int millions = 1; millions <= 64; millions *= 2) {
       String id = "slow" + millions;
-      var credentials = List.of(hash(PASSWORD, millions * 1_000_000), People.recoveryCodes("ONE"));
+      var credentials = List.of(hash(PASSWORD, millions * 1_000_000), app("totp"));
       realm.load(user(id, "credentials", credentials));
       assertFalse(secretsWereRead(id));
-      var login = new FutureTask<>(() -> realm.grant(id, PASSWORD));
+      var login = new FutureTask<>(() -> realm.form(id).page());
       new Thread(login).start();
       Processes.await("the read of the hash", () -> login.isDone() || secretsWereRead(id));
       accounts.restrict(id, "login_failures");
-      if (login.get().equals("refused")) {
+      if (login.get().equals("login")) {
         accounts.unrestrict(id, "login_failures");
-        assertEquals("in", realm.grant(id, PASSWORD));
+        assertEquals("otp", realm.form(id).page());
         return;
       }
     }

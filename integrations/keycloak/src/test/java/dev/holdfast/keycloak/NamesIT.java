@@ -69,7 +69,7 @@ class NamesIT {
                       .setKind(IdentifierKind.IDENTIFIER_KIND_EMAIL)
                       .setValue("second@example.com"));
     }
-    createFlow("existing", "REQUIRED", DETECT, LINK);
+    realm.createFlow("existing", "REQUIRED", DETECT, LINK);
     linkWith("existing");
     List<String> admitted = new ArrayList<>();
     for (String name : List.of("by-address", "berta", "by-spelling", "weiss", "by-second")) {
@@ -83,7 +83,7 @@ class NamesIT {
   @Test
   void anotherSpellingGoesOnToAStepWithAProof() throws Exception {
     realm.load(user("rosa", "email", "roß@example.com"));
-    createFlow(
+    realm.createFlow(
         "either", "ALTERNATIVE", "idp-create-user-if-unique", LINK, "idp-username-password-form");
     linkWith("either");
     Visit visit = realm.social("by-proof");
@@ -100,7 +100,7 @@ class NamesIT {
   @Test
   void anEditedProfileDoesNotChooseTheUser() throws Exception {
     realm.load(user("chosen"), user("numbered", "email", "4712@example.com"));
-    createFlow("reviewed", "REQUIRED", "idp-review-profile", DETECT, LINK);
+    realm.createFlow("reviewed", "REQUIRED", "idp-review-profile", DETECT, LINK);
     linkWith("reviewed");
     Visit stranger = realm.social("4711");
     Visit owner = realm.social("4712");
@@ -117,7 +117,7 @@ class NamesIT {
   @Test
   void aCertificateNeedsTheShownName() throws Exception {
     realm.load(user("klein"), user("large", "username", "groß"));
-    JsonNode steps = createFlow("certified", "REQUIRED", "direct-grant-auth-x509-username");
+    JsonNode steps = realm.createFlow("certified", "REQUIRED", "direct-grant-auth-x509-username");
     realm.admin(
         "POST",
         "/authentication/executions/" + steps.at("/0/id").asText() + "/config",
@@ -149,24 +149,6 @@ class NamesIT {
             ":" + pem.split("-----")[2].replaceAll("\\s", "") + ":");
     JsonNode answer = Keycloak.JSON.readTree(response.body());
     return answer.has("access_token") ? "in" : answer.required("error").asText();
-  }
-
-  /** Returns the flow's steps. */
-  private JsonNode createFlow(String alias, String requirement, String... providers)
-      throws Exception {
-    realm.admin(
-        "POST",
-        "/authentication/flows",
-        Map.of("alias", alias, "providerId", "basic-flow", "topLevel", true));
-    String path = "/authentication/flows/" + alias + "/executions";
-    for (String provider : providers) {
-      realm.admin("POST", path + "/execution", Map.of("provider", provider));
-    }
-    JsonNode steps = realm.admin("GET", path, "");
-    for (JsonNode step : steps) {
-      realm.admin("PUT", path, ((ObjectNode) step).put("requirement", requirement));
-    }
-    return steps;
   }
 
   private void linkWith(String flow) throws Exception {

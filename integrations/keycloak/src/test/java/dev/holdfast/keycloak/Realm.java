@@ -117,6 +117,23 @@ record Realm(Keycloak keycloak, String name, String store, String server) {
     }
   }
 
+  /** Returns the flow's steps. */
+  JsonNode createFlow(String alias, String requirement, String... providers) throws Exception {
+    admin(
+        "POST",
+        "/authentication/flows",
+        Map.of("alias", alias, "providerId", "basic-flow", "topLevel", true));
+    String path = "/authentication/flows/" + alias + "/executions";
+    for (String provider : providers) {
+      admin("POST", path + "/execution", Map.of("provider", provider));
+    }
+    JsonNode steps = admin("GET", path, "");
+    for (JsonNode step : steps) {
+      admin("PUT", path, ((ObjectNode) step).put("requirement", requirement));
+    }
+    return steps;
+  }
+
   /** The user's path in the admin API. */
   String path(String user) throws Exception {
     return "/users/"

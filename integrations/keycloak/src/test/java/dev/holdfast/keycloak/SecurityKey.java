@@ -23,14 +23,43 @@ import org.bouncycastle.util.BigIntegers;
 /** A WebAuthn authenticator in software. */
 final class SecurityKey {
   private static final Base64.Encoder BASE64 = Base64.getUrlEncoder().withoutPadding();
+  private static final byte PRESENT = 1;
+  private static final byte PRESENT_AND_VERIFIED = 5;
 
-  private final byte[] id = UUID.randomUUID().toString().getBytes(UTF_8);
+  private final byte[] id;
   private final KeyPair pair;
+  private final int firstCount;
+  private final byte flags;
 
   SecurityKey() throws GeneralSecurityException {
+    this(1);
+  }
+
+  SecurityKey(int firstCount) throws GeneralSecurityException {
+    this(UUID.randomUUID().toString().getBytes(UTF_8), newPair(), firstCount, PRESENT_AND_VERIFIED);
+  }
+
+  private SecurityKey(byte[] id, KeyPair pair, int firstCount, byte flags) {
+    this.id = id;
+    this.pair = pair;
+    this.firstCount = firstCount;
+    this.flags = flags;
+  }
+
+  /** Another key that claims this one's ID. */
+  SecurityKey forged() throws GeneralSecurityException {
+    return new SecurityKey(id, newPair(), firstCount, flags);
+  }
+
+  /** The same key, when it does not verify its user. */
+  SecurityKey withoutPin() {
+    return new SecurityKey(id, pair, firstCount, PRESENT);
+  }
+
+  private static KeyPair newPair() throws GeneralSecurityException {
     KeyPairGenerator generator = KeyPairGenerator.getInstance("EC");
     generator.initialize(256);
-    pair = generator.generateKeyPair();
+    return generator.generateKeyPair();
   }
 
   Map<String, Object> credential(String type) {
@@ -51,7 +80,7 @@ final class SecurityKey {
             "credentialId",
             Base64.getEncoder().encodeToString(id),
             "counter",
-            1,
+            firstCount,
             "credentialPublicKey",
             BASE64.encodeToString(key),
             "attestationStatementFormat",
@@ -74,11 +103,10 @@ final class SecurityKey {
                     "origin",
                     "http://" + page.getAuthority()))
             .getBytes(UTF_8);
-    byte presentAndVerified = 5;
     byte[] data =
         ByteBuffer.allocate(37)
             .put(Hashing.digest("sha256", page.getHost().getBytes(UTF_8)))
-            .put(presentAndVerified)
+            .put(flags)
             .putInt(counter)
             .array();
     Signature signature = Signature.getInstance("SHA256withECDSA");

@@ -1,39 +1,67 @@
 package dev.holdfast.keycloak;
 
 import static dev.holdfast.keycloak.People.PASSWORD;
+import static dev.holdfast.keycloak.People.user;
 import static dev.holdfast.v1.CodePurpose.CODE_PURPOSE_LOG_IN;
 import static dev.holdfast.v1.CodePurpose.CODE_PURPOSE_SET_PASSWORD;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import dev.holdfast.Factor;
 import dev.holdfast.HoldfastException;
-import dev.holdfast.Item;
 import dev.holdfast.LoginRecord;
 import dev.holdfast.Proof;
+import dev.holdfast.Takeover;
 import dev.holdfast.passwords.Passwords;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Instant;
 import java.util.ArrayList;
+import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
+import java.util.UUID;
 import java.util.concurrent.Callable;
-import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterAll;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.CleanupMode;
 import org.junit.jupiter.api.io.TempDir;
 
-/** docs/takeover.md: its table of each way in and each way to lose access, and its procedure. */
+/** Each way into an account against each way to end access, and docs/takeover.md. */
 class TakeoverIT {
   private static final Path PAGE = Path.of("../../docs/takeover.md");
+  private static final String GOOGLE = "/federated-identity/google";
   private static final String HASH = Passwords.hash(PASSWORD);
+
+  /**
+   * "paused" works again once the restriction is lifted. "named" stays, and the command's output
+   * says how to end it.
+   */
+  private static final String TABLE =
+      """
+      way in: ban, reset, account end-sessions, realm end-sessions, undo, restore, secure
+      a library's session: ends, ends, ends, ends, ends, ends, ends
+      a Spring session: ends, ends, ends, ends, ends, ends, ends
+      a pending login: ends, ends, ends, ends, ends, ends, ends
+      a token: paused, stays, named, named, named, named, ends
+      Keycloak's browser session: ends, ends, ends, ends, ends, ends, ends
+      Keycloak's refresh token: ends, ends, ends, ends, ends, ends, ends
+      Keycloak's offline token: ends, ends, ends, ends, ends, ends, ends
+      Keycloak's mailed link: ends, ends, ends, ends, ends, ends, ends
+      a login code: ends, ends, ends, ends, ends, ends, ends
+      an address: paused, stays, stays, stays, ends, stays, ends
+      the password: paused, ends, stays, stays, stays, stays, ends
+      Keycloak's social link: paused, stays, stays, stays, stays, stays, ends
+      Keycloak's own factor: paused, stays, stays, stays, stays, stays, ends
+      """;
+
+  /** The first codes of RFC 4226. */
+  private static final List<String> COUNTED_CODES = List.of("755224", "287082", "359152", "969429");
 
   /** Lets the intruder in, and returns the test of whether that access still works. */
   private interface Entry {
@@ -45,41 +73,46 @@ class TakeoverIT {
     String hit(Victim victim) throws Exception;
   }
 
-  /** {@code words} is a pattern for its name in a command's output. Null: none may miss it. */
-  private record Way(String name, String words, Entry entry) {}
+  private record Way(String name, Entry entry) {}
 
-  private record Loss(String name, Strike strike) {}
+  /** {@code restriction} is the code that it adds, or null. */
+  private record Loss(String name, String restriction, Strike strike) {}
 
   /** The intruder's {@code address} was added after {@code since}. */
   private record Victim(String id, String address, Instant since) {}
 
+  private static final Way TOKEN = new Way("a token", TakeoverIT::apiToken);
+
+  /** The last one changes how the account logs in, so it must stay last. */
   private static final List<Way> WAYS =
       List.of(
-          new Way("a library's session", null, TakeoverIT::library),
-          new Way("a Spring session", null, TakeoverIT::spring),
-          new Way(
-              "a token in a plain collection",
-              "plain collection(s| " + Company.PLAIN + ";)",
-              TakeoverIT::plain),
-          new Way("Keycloak's browser session", null, TakeoverIT::browser),
-          new Way("Keycloak's refresh token", null, one -> token(one, "")),
-          new Way("Keycloak's offline token", null, one -> token(one, "&scope=offline_access")),
-          new Way("a login code", "one-time codes", TakeoverIT::code));
-
-  private static final Loss BAN =
-      new Loss("ban", one -> run("holdfast account restrict %s fraud", one.id));
+          new Way("a library's session", TakeoverIT::library),
+          new Way("a Spring session", TakeoverIT::spring),
+          new Way("a pending login", TakeoverIT::pending),
+          TOKEN,
+          new Way("Keycloak's browser session", TakeoverIT::browser),
+          new Way("Keycloak's refresh token", one -> token(one, "")),
+          new Way("Keycloak's offline token", one -> token(one, "&scope=offline_access")),
+          new Way("Keycloak's mailed link", TakeoverIT::mailedLink),
+          new Way("a login code", TakeoverIT::code),
+          new Way("an address", TakeoverIT::address),
+          new Way("the password", TakeoverIT::password),
+          new Way("Keycloak's social link", TakeoverIT::social),
+          new Way("Keycloak's own factor", TakeoverIT::ownFactor));
 
   private static final List<Loss> LOSSES =
       List.of(
-          BAN,
-          new Loss("reset", TakeoverIT::reset),
+          new Loss("ban", "fraud", one -> run("holdfast account restrict %s fraud", one.id)),
+          new Loss("reset", null, TakeoverIT::reset),
           new Loss(
-              "`account end-sessions`", one -> run("holdfast account end-sessions %s", one.id)),
+              "account end-sessions", null, one -> run("holdfast account end-sessions %s", one.id)),
           new Loss(
-              "`realm end-sessions`",
+              "realm end-sessions",
+              null,
               one -> run("holdfast realm end-sessions default --confirm default")),
-          new Loss("undo", TakeoverIT::undo),
-          new Loss("restore", one -> TakeoverIT.company.restore()));
+          new Loss("undo", null, TakeoverIT::undo),
+          new Loss("restore", null, one -> TakeoverIT.company.restore()),
+          new Loss("secure", "takeover", TakeoverIT::secure));
 
   @TempDir(cleanup = CleanupMode.ON_SUCCESS)
   static Path directory;
@@ -100,7 +133,7 @@ class TakeoverIT {
   }
 
   @Test
-  void eachWayInIsRefusedOrNamedAsThePageSays() throws Exception {
+  void onlySecuringAnAccountEndsEachWayIn() throws Exception {
     Map<Way, List<String>> rows = new LinkedHashMap<>();
     for (Loss loss : LOSSES) {
       column("victim" + LOSSES.indexOf(loss), loss)
@@ -109,13 +142,7 @@ class TakeoverIT {
     List<String> seen = new ArrayList<>();
     seen.add(row("way in", LOSSES.stream().map(Loss::name).toList()));
     rows.forEach((way, cells) -> seen.add(row(way.name, cells)));
-    String table = String.join("\n", seen);
-    assertFalse(table.contains("OPEN"), "no command names these:\n" + table);
-    assertEquals(
-        Files.readAllLines(PAGE).stream()
-            .filter(line -> line.startsWith("| "))
-            .collect(Collectors.joining("\n")),
-        table);
+    assertEquals(TABLE, String.join("", seen));
   }
 
   @Test
@@ -123,36 +150,73 @@ class TakeoverIT {
     Realm realm = company.realm;
     Victim mia = victim("mia", "intruder@example.net");
     Map<Way, Callable<Boolean>> held = enterAll(mia);
-    Callable<Boolean> stolenMail = () -> true;
-    String user = "/users/f:company:mia";
-    realm.admin("POST", user + "/federated-identity/google", Realm.link("intruder").get(0));
-    assertEquals("in", realm.social("intruder").page());
-    realm.admin("PUT", user, Map.of("credentials", List.of(People.app("hotp"))));
     company.holdfast.credentials().add("mia", new Factor.Totp(new byte[20]));
+    run("holdfast account identifiers mia --remove email=mia@example.com");
+    company.holdfast.accounts().delete("mia");
 
-    List<String> steps = List.of(Files.readString(PAGE).split("\n```"));
-    for (String step : steps.stream().filter(one -> one.startsWith("sh\n")).toList()) {
-      // The intruder uses each mailbox for as long as the procedure allows.
-      if (step.contains("--remove")) {
-        setPassword("mia", mia.address, HASH);
-      } else if (step.contains("unrestrict")) {
-        stolenMail = mailedCode(new Victim("mia", "mia@example.com", mia.since));
+    for (String step : Files.readString(PAGE).split("\n```")) {
+      if (!step.startsWith("sh\n")) {
+        continue;
       }
-      String script = step.substring("sh\n".length()).replace("shop", "company");
-      realm.keycloak().run(company.variables, script);
+      // The intruder reads the owner's mail for as long as the procedure allows.
+      if (step.contains("unrestrict")) {
+        Victim robbed = new Victim("mia", "mia@example.com", mia.since);
+        assertThrows(HoldfastException.class, () -> mailedCode(robbed));
+        realm.reset("mia@example.com");
+        assertEquals(Map.of(), realm.keycloak().mailbox.links);
+      }
+      company.run(
+          step.substring("sh\n".length()).replaceAll("--since \\S+", "--since " + mia.since));
     }
 
-    assertAllRefused(held);
-    assertFalse(stolenMail.call());
+    assertEquals(0, realm.admin("GET", realm.path("mia") + "/sessions", "").size());
     assertEquals("refused", realm.grant("mia", PASSWORD));
-    assertEquals(Optional.empty(), company.holdfast.accounts().lookup("intruder"));
-    realm.social("intruder");
-    assertTrue(company.holdfast.accounts().lookup("intruder").isPresent(), "a separate account");
-    assertEquals(0, realm.admin("GET", user + "/sessions", "").size());
-    assertEquals(Optional.empty(), company.holdfast.logins().find(mia.address));
     assertEquals("info", realm.reset("mia@example.com").newPassword("hers again").page());
     assertEquals("in", realm.form("mia@example.com", "hers again", "").page());
-    assertAllRefused(held);
+    for (Way way : WAYS) {
+      assertFalse(held.get(way).call(), way.name);
+    }
+  }
+
+  /** Like a provider that was down, this one has seen no change. It also ignores stamps. */
+  @Test
+  void theNextRequestHandlesATakeoverOnce() throws Exception {
+    Realm shop = new Realm(Keycloak.shared(), "asleep", "asleep");
+    shop.keycloak().cluster.command("realm", "create", "asleep");
+    shop.create(List.of());
+    var component = shop.keycloak().component("asleep", "login.internal");
+    component.withObject("/config").putArray("end_sessions").add("false");
+    shop.admin("POST", "/components", component);
+    Instant before = Instant.now();
+    shop.load(user("first"), user("merged"), user("heir"));
+    for (String id : List.of("first", "merged", "heir")) {
+      shop.admin("POST", shop.path(id) + GOOGLE, Realm.link("friend-of-" + id).get(0));
+      assertEquals("in", shop.social("friend-of-" + id).page());
+    }
+    JsonNode tokens = shop.tokens("first", PASSWORD + "&scope=offline_access");
+    Visit unfinished = shop.form("first", PASSWORD, "&kc_action=UPDATE_PASSWORD");
+    secureAndLift(shop, "first", before);
+    assertFalse(linkAdmits(shop, "friend-of-first"));
+    assertEquals("refused", shop.refresh(tokens));
+    assertEquals("error", unfinished.newPassword("stolen").page());
+
+    String first = shop.path("first");
+    shop.admin("POST", first + GOOGLE, Realm.link("the-owner").get(0));
+    shop.holdfast().accounts().update("first", draft -> draft.displayName("Back"));
+    assertTrue(linkAdmits(shop, "the-owner"));
+    secureAndLift(shop, "first", before);
+    assertFalse(linkAdmits(shop, "the-owner"));
+
+    secureAndLift(shop, "merged", before);
+    shop.command("account", "merge", "heir", "merged");
+    assertFalse(linkAdmits(shop, "friend-of-merged"));
+    assertTrue(linkAdmits(shop, "friend-of-heir"));
+  }
+
+  private static void secureAndLift(Realm shop, String id, Instant since) {
+    var accounts = shop.holdfast().accounts();
+    accounts.secure(id, Takeover.since(since).owner(id + "@example.com").owner(id));
+    accounts.unrestrict(id, "takeover");
   }
 
   private static Map<Way, String> column(String id, Loss loss) throws Exception {
@@ -161,39 +225,29 @@ class TakeoverIT {
     String said = loss.strike.hit(victim);
     Map<Way, String> cells = new LinkedHashMap<>();
     for (Way way : WAYS) {
-      Optional<String> line = naming(way, said);
-      if (!held.get(way).call()) {
-        cells.put(way, "ends");
-      } else if (line.isEmpty()) {
-        cells.put(way, "OPEN");
-      } else {
-        cells.put(way, "named");
-        if (line.get().contains("`")) {
-          run(line.get().split("`")[1].replace("ACCOUNT", id));
-          assertFalse(held.get(way).call(), line.get());
-        }
+      cells.put(way, held.get(way).call() ? "stays" : "ends");
+    }
+    String naming = "not reached.*plain collection(s| " + Company.TOKENS + ";).*";
+    for (String line : said.lines().filter(one -> one.matches(naming)).toList()) {
+      cells.replace(TOKEN, "stays", "named");
+      if (line.contains("`")) {
+        run(line.split("`")[1].replace("ACCOUNT", id));
+        assertFalse(held.get(TOKEN).call(), line);
       }
     }
-    if (loss == BAN) {
-      // A second intruder waits until the ban is over.
+    if (loss.restriction != null) {
+      // A second intruder waits until the restriction is lifted.
       Victim patient = victim(id + "-waiting", id + "-waiting@example.net");
       Map<Way, Callable<Boolean>> waiting = enterAll(patient);
       loss.strike.hit(patient);
-      run("holdfast account unrestrict %s fraud", patient.id);
+      company.holdfast.accounts().unrestrict(patient.id, loss.restriction);
       for (Way way : WAYS) {
         if (waiting.get(way).call()) {
-          cells.replace(way, "ends", naming(way, said).isPresent() ? "paused" : "OPEN");
+          cells.replace(way, "ends", "paused");
         }
       }
     }
     return cells;
-  }
-
-  private static Optional<String> naming(Way way, String said) {
-    return said.lines()
-        .filter(one -> one.startsWith("not reached"))
-        .filter(one -> way.words != null && one.matches(".*" + way.words + ".*"))
-        .findFirst();
   }
 
   private static Victim victim(String id, String address) throws Exception {
@@ -224,12 +278,6 @@ class TakeoverIT {
     return held;
   }
 
-  private static void assertAllRefused(Map<Way, Callable<Boolean>> held) throws Exception {
-    for (Way way : WAYS) {
-      assertFalse(held.get(way).call(), way.name);
-    }
-  }
-
   private static Callable<Boolean> library(Victim victim) throws Exception {
     LoginRecord record = company.holdfast.logins().findById(victim.id).orElseThrow();
     Proof proof = Proof.password(record.password().orElseThrow());
@@ -250,9 +298,32 @@ class TakeoverIT {
         });
   }
 
-  /** Its application checks that the account is active, and still has the same password. */
-  private static Callable<Boolean> plain(Victim victim) throws Exception {
-    Callable<Optional<String>> password =
+  private static Callable<Boolean> pending(Victim victim) throws Exception {
+    LoginRecord record = company.holdfast.logins().findById(victim.id).orElseThrow();
+    Proof proof = Proof.password(record.password().orElseThrow());
+    String token = company.holdfast.logins().pend(record, proof).text();
+    return working(() -> company.holdfast.logins().pending(token).isPresent());
+  }
+
+  private static Callable<Boolean> apiToken(Victim victim) throws Exception {
+    String key = UUID.randomUUID().toString();
+    company.holdfast.items(Company.TOKENS).put(victim.id, key, "{}");
+    return working(() -> company.holdfast.items(Company.TOKENS).lookup(key).isPresent());
+  }
+
+  private static Callable<Boolean> address(Victim victim) throws Exception {
+    return working(
+        () ->
+            company
+                .holdfast
+                .logins()
+                .find(victim.address)
+                .filter(LoginRecord::isActive)
+                .isPresent());
+  }
+
+  private static Callable<Boolean> password(Victim victim) throws Exception {
+    return working(
         () ->
             company
                 .holdfast
@@ -260,13 +331,47 @@ class TakeoverIT {
                 .findById(victim.id)
                 .filter(LoginRecord::isActive)
                 .flatMap(LoginRecord::password)
-                .map(stored -> '"' + stored.id() + " " + stored.etag() + '"');
-    company.holdfast.items(Company.PLAIN).put(victim.id, victim.id, password.call().orElseThrow());
-    return working(
-        () -> {
-          var token = company.holdfast.items(Company.PLAIN).get(victim.id, victim.id);
-          return token.isPresent() && token.map(Item::json).equals(password.call());
-        });
+                .filter(stored -> Passwords.matches(PASSWORD, stored.factor().hash().text()))
+                .isPresent());
+  }
+
+  /** The link first asks for a confirmation, so opening it does not use it up. */
+  private static Callable<Boolean> mailedLink(Victim victim) throws Exception {
+    Realm realm = company.realm;
+    realm.admin(
+        "PUT", realm.path(victim.id) + "/execute-actions-email", List.of("UPDATE_PASSWORD"));
+    String link = realm.keycloak().mailbox.links.get(victim.id + "@example.com");
+    return working(() -> new Visit().open(link).page().equals("info"));
+  }
+
+  private static Callable<Boolean> social(Victim victim) throws Exception {
+    String person = "friend-of-" + victim.id;
+    company.realm.admin("POST", company.realm.path(victim.id) + GOOGLE, Realm.link(person).get(0));
+    return working(() -> linkAdmits(company.realm, person));
+  }
+
+  /** Without a link, the login gets a user of its own. */
+  private static boolean linkAdmits(Realm realm, String person) throws Exception {
+    Visit visit = realm.social(person);
+    return visit.lacksSecondFactor()
+        || visit.page().equals("in")
+            && realm.names("/users?exact=true&username=" + person).isEmpty();
+  }
+
+  /** Keycloak keeps HOTP itself. This intruder also learns the owner's next password. */
+  private static Callable<Boolean> ownFactor(Victim victim) throws Exception {
+    Realm realm = company.realm;
+    realm.admin("PUT", realm.path(victim.id), Map.of("credentials", List.of(People.app("hotp"))));
+    Iterator<String> codes = COUNTED_CODES.iterator();
+    Callable<Boolean> test =
+        () ->
+            realm.grant(victim.id, PASSWORD).equals("refused")
+                && realm.grant(victim.id, PASSWORD + "&otp=" + codes.next()).equals("in");
+    working(test);
+    return () -> {
+      company.holdfast.credentials().setPassword(victim.id, HASH);
+      return test.call();
+    };
   }
 
   private static Callable<Boolean> browser(Victim victim) throws Exception {
@@ -289,9 +394,12 @@ class TakeoverIT {
   private static Callable<Boolean> mailedCode(Victim victim) {
     var code = company.holdfast.codes().create(victim.id, CODE_PURPOSE_LOG_IN, victim.address);
     return () -> {
-      LoginRecord record = company.holdfast.logins().findById(victim.id).orElseThrow();
       try {
-        company.holdfast.codes().redeem(victim.id, CODE_PURPOSE_LOG_IN, code.value().text());
+        LoginRecord record =
+            company
+                .holdfast
+                .codes()
+                .redeemForLogin(victim.id, CODE_PURPOSE_LOG_IN, code.value().text());
         company.holdfast.sessions(Company.SESSIONS).begin(record, "email_link", "{}");
         return true;
       } catch (HoldfastException refused) {
@@ -309,20 +417,22 @@ class TakeoverIT {
   }
 
   private static String reset(Victim victim) {
-    setPassword(victim.id, victim.id + "@example.com", Passwords.hash("new"));
+    var codes = company.holdfast.codes();
+    var code = codes.create(victim.id, CODE_PURPOSE_SET_PASSWORD, victim.id + "@example.com");
+    codes.redeem(victim.id, CODE_PURPOSE_SET_PASSWORD, code.value().text(), Passwords.hash("new"));
     return "";
   }
 
-  private static void setPassword(String id, String address, String hash) {
-    var codes = company.holdfast.codes();
-    var code = codes.create(id, CODE_PURPOSE_SET_PASSWORD, address);
-    codes.redeem(id, CODE_PURPOSE_SET_PASSWORD, code.value().text(), hash);
+  private static String secure(Victim victim) throws Exception {
+    return run(
+        "holdfast account secure %1$s --since %2$s --owner email=%1$s@example.com",
+        victim.id, victim.since);
   }
 
   private static String undo(Victim victim) throws Exception {
     return run(
         "holdfast undo place --by-actor %s-job --since %s --apply --accept-no-feed %s",
-        victim.id, victim.since, Company.PLAIN + ",sessions_guests");
+        victim.id, victim.since, Company.TOKENS + ",sessions_guests");
   }
 
   private static String run(String command, Object... values) throws Exception {
@@ -330,6 +440,6 @@ class TakeoverIT {
   }
 
   private static String row(String first, List<String> cells) {
-    return "| " + first + " | " + String.join(" | ", cells) + " |";
+    return first + ": " + String.join(", ", cells) + "\n";
   }
 }

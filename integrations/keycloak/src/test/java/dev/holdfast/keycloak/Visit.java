@@ -87,6 +87,11 @@ final class Visit {
         : document.body().attr("data-page-id").replace("login-", "");
   }
 
+  /** Whether the login has reached its account, and was refused for having only one factor. */
+  boolean lacksSecondFactor() {
+    return page().equals("error") && document.text().contains("requires a second factor");
+  }
+
   Document document() {
     return document;
   }
