@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_accounts::{self as accounts, LookupResult, PendingLogin, Row, RowKey, Versioned, View, kind};
+use holdfast_accounts::{self as accounts, LookupResult, PendingLogin, Row, RowKey, Versioned, View};
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::Shard;

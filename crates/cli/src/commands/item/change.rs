@@ -72,6 +72,9 @@ pub(crate) struct Put {
     /// For a new session: the session stamp of the account's login record.
     #[arg(long, value_name = "STAMP", value_parser = not_empty)]
     session_stamp: Option<String>,
+    /// Why the new session needs no second factor, such as impersonation.
+    #[arg(long, value_name = "REASON", requires = "session_stamp", value_parser = not_empty)]
+    second_factor_waiver: Option<String>,
     #[command(flatten)]
     change: ChangeArgs,
 }
@@ -87,6 +90,7 @@ impl Put {
             if_absent: self.if_absent,
             restored_update_time: None,
             session_stamp: self.session_stamp.clone().unwrap_or_default(),
+            second_factor_waiver: self.second_factor_waiver.clone().unwrap_or_default(),
             request_id: self.change.request_id(),
             context: self.change.why.request_context(),
         };

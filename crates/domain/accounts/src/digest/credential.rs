@@ -60,10 +60,11 @@ impl DigestInput {
             password,
             session,
             first_factor,
+            has_own_second_factor,
             waiver,
             is_past,
         } = login;
-        if *first_factor != FirstFactor::Unknown || waiver.is_some() || *is_past {
+        if *first_factor != FirstFactor::Unknown || *has_own_second_factor || waiver.is_some() || *is_past {
             self.put_tag(OTHER_FACTORS_TAG);
             match first_factor {
                 FirstFactor::Unknown => self.put_tag(1),
@@ -75,6 +76,7 @@ impl DigestInput {
             }
             self.put_option(waiver.as_deref(), Self::put_text);
             self.put_flag(*is_past);
+            self.put_flag(*has_own_second_factor);
         }
         // These fields are hashed first, and only if they are set, so that the digests of earlier
         // releases stay the same.

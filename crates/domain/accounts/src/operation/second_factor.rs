@@ -64,6 +64,7 @@ pub(super) fn admit<V: View>(
 
 fn proves_two_factors(login: &Login, pending: Option<&PendingLogin>) -> bool {
     let (second, is_code) = match login.used.as_ref().map(|used| used.what) {
+        None | Some(ConsumedLoginProof::Password) if login.has_own_second_factor => ("", true),
         None | Some(ConsumedLoginProof::Password) => return false,
         Some(ConsumedLoginProof::Passkey {
             user_verified: true, ..

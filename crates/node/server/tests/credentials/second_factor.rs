@@ -142,6 +142,11 @@ async fn no_session_is_stored_without_each_factor() {
         (merged(service.password.clone(), service.code(0)), true),
         (merged(verified, service.code(1)), true),
         (touch(true), true),
+        (other(json!({ "secondFactorVerified": true })), false),
+        (
+            other(json!({ "firstFactorVerified": true, "secondFactorVerified": true })),
+            true,
+        ),
         (other(json!({ "secondFactorWaiver": "trusted_device" })), true),
     ] {
         let expected = if is_enough { "ok" } else { "SECOND_FACTOR_REQUIRED" };

@@ -123,6 +123,7 @@ fn read_login(
             time: time?,
             used: used?,
             first_factor,
+            has_own_second_factor: other.second_factor_verified,
             waiver: Some(other.second_factor_waiver).filter(|why| !why.is_empty()),
             is_past: message.is_past,
             ..more
