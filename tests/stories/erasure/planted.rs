@@ -173,8 +173,7 @@ impl Planted {
         let hold = json!({ "name": name, "caseReference": self.text("case of a hold"), "context": context });
         self.call("LifecycleService/PlaceLegalHold", hold.clone()).await;
         self.call("LifecycleService/LiftLegalHold", hold).await;
-        let restriction =
-            json!({ "name": name, "code": "fraud", "caseReference": self.text("case of a restriction") });
+        let restriction = json!({ "name": name, "code": self.text("code of a restriction"), "caseReference": self.text("case of a restriction") });
         self.call("LifecycleService/AddRestriction", restriction).await;
     }
 }

@@ -164,7 +164,11 @@ async fn neither_a_survivor_nor_a_deleted_problem_escapes_the_ban_in_a_row() {
     );
     site.expect("verify", 7, "unreadable").await;
     site.expect("switch --accept 2", 0, "").await;
-    change(&site, &["account merge 3 2", "account undelete 4"]).await;
+    change(
+        &site,
+        &["account merge 3 2 --keep-survivor-values", "account undelete 4"],
+    )
+    .await;
     site.expect("settle 3 --keep account", 4, "undo that merge").await;
     site.sql("DELETE FROM holdfast_move.problems WHERE user_id = '4'");
     change(&site, &["account update 4 --clear-restrictions"]).await;

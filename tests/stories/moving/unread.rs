@@ -97,8 +97,10 @@ async fn the_row_of_a_merged_account_goes_with_the_purge_of_its_survivor() {
     site.sql("UPDATE users SET email = '@' || email WHERE id IN (2, 4)");
     site.expect("verify", 7, "unreadable").await;
     site.expect("switch --accept 2,4", 0, "").await;
-    site.holdfast("account merge 1 2", 0, "").await;
-    site.holdfast("account merge 3 4", 0, "").await;
+    site.holdfast("account merge 1 2 --keep-survivor-values", 0, "")
+        .await;
+    site.holdfast("account merge 3 4 --keep-survivor-values", 0, "")
+        .await;
     site.expect("verify", 7, "is merged into another").await;
     site.holdfast("account purge 1 --reason asked", 0, "").await;
     site.expect("back", 4, "open problems: 2").await;
@@ -195,7 +197,7 @@ async fn a_row_that_is_marked_as_deleted_keeps_its_data_until_a_purge() {
         "account identifiers 2 --add email=new@example.com",
         "account hold 4 --case c",
         "account undelete 4",
-        "account merge 4 5",
+        "account merge 4 5 --keep-survivor-values",
         "account unrestrict 4 source_deleted",
     ] {
         site.holdfast(change, 0, "").await;
@@ -233,7 +235,8 @@ async fn no_merge_and_no_unmerge_escapes_the_ban_in_a_marked_row() {
     let run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.expect("switch", 0, "").await;
-    site.holdfast("account merge 1 2", 0, "").await;
+    site.holdfast("account merge 1 2 --keep-survivor-values", 0, "")
+        .await;
     site.expect("back", 0, "").await;
     site.sql("UPDATE users SET plan = 'gone', banned = true WHERE id IN (2, 4)");
     site.expect("verify", 0, "").await;
@@ -262,7 +265,8 @@ async fn the_marked_row_of_a_merged_account_is_named_once_its_survivor_is_purged
     let _run = site.spawn("run");
     site.expect("verify", 0, "").await;
     site.expect("switch", 0, "").await;
-    site.holdfast("account merge 1 2", 0, "").await;
+    site.holdfast("account merge 1 2 --keep-survivor-values", 0, "")
+        .await;
     site.holdfast("account purge 1 --reason asked", 0, "").await;
     site.until("SELECT count(*) = 0 FROM users WHERE id = 1").await;
     site.expect("verify", 7, "its row remains").await;

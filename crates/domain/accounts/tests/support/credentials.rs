@@ -11,6 +11,7 @@
 //! record ann failure password time=-1h | record ann success passkey passkey=phone:4
 //! record ann success recovery_code code=codes:0 etag=1 | record ann success password with=pw:0
 //! record ann success totp step=app:0 (the step at the start of the script) | owner KEY
+//! record ann success passkey passkey=phone:4 first=yes (after a first factor)
 //! credentials ann | logins ann | typed ann@example.com
 //! import create ann email=ann@example.com password=first codes=10
 //! ```
@@ -92,7 +93,12 @@ impl ScriptRunner {
             succeeded: words[0] == "success",
             method: words[1].into(),
             time,
+            is_past: words.contains(&"past"),
             used,
+            first_factor: match option_value(words, "first") {
+                Some(_) => FirstFactor::Verified,
+                None => FirstFactor::Unknown,
+            },
             ..Login::default()
         }
     }

@@ -187,6 +187,22 @@ async fn export_person(api: &Api, account: &str) -> v1::ExportPersonalDataRespon
 }
 
 #[tokio::test]
+async fn an_export_withholds_unique_keys_unless_they_are_declared_public() {
+    let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
+    let rules = json!({ "keys": { "uniqueKeys": true }, "seats": { "uniqueKeys": true, "secret": false } });
+    api.set_rule(REALM, "collections", rules).await;
+    api.put(ANN, "keys/bearer-token", 1).await;
+    api.put(ANN, "seats/family-1", 2).await;
+    let all = export_person(api, ANN).await;
+    assert_eq!(all.withheld_collections, ["keys"]);
+    let names = Vec::from_iter(all.items.into_iter().map(|item| item.name)).join(" ");
+    assert!(
+        names.contains("family-1") && !names.contains("bearer-token"),
+        "{names}"
+    );
+}
+
+#[tokio::test]
 async fn a_collection_says_whether_an_export_withholds_it() {
     let PrivacyCluster { api, .. } = &PrivacyCluster::new(1, true).await;
     let rules = json!({ "health": { "callers": ["clinic"], "secret": false }, "links": { "secret": true } });
