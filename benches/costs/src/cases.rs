@@ -44,10 +44,13 @@ pub(crate) enum Case {
     Login,
     /// The removal of an expired session, on all nodes together. The leader always batches that.
     Expiry,
+    /// The same as `Login`, while the realm records login events.
+    LoginWithEvents,
 }
 
-/// The reads come first, so that they find the caches as a restart leaves them.
-pub(crate) const ALL: [Case; 7] = [
+/// The reads come first, so that they find the caches as a restart leaves them. The last case
+/// changes the rules of the realm.
+pub(crate) const ALL: [Case; 8] = [
     Case::ColdCheck,
     Case::CachedCheck,
     Case::Get,
@@ -55,6 +58,7 @@ pub(crate) const ALL: [Case; 7] = [
     Case::LogEntry,
     Case::Login,
     Case::Expiry,
+    Case::LoginWithEvents,
 ];
 
 impl Case {
@@ -67,6 +71,7 @@ impl Case {
             Case::LogEntry => "log entry",
             Case::Login => "login",
             Case::Expiry => "expiry",
+            Case::LoginWithEvents => "login with events",
         }
     }
 
@@ -76,13 +81,21 @@ impl Case {
         if self == Case::Expiry {
             return Ok(vec![(format!("{name}, in batches"), expiry(cluster).await?)]);
         }
+        if self == Case::LoginWithEvents {
+            people::record_login_events(&cluster.nodes[LEADER.start].admin).await?;
+        }
         let nodes = match self {
             Case::LogEntry => LEADER_AND_FOLLOWER,
-            Case::Extension | Case::Login => ALL_NODES,
+            Case::Extension | Case::Login | Case::LoginWithEvents => ALL_NODES,
             _ => FOLLOWER,
         };
         // Each case has people of its own, so no other case has read their rows.
-        let (mut rows, mut next) = (Vec::new(), self as usize * 2_500);
+        let first = match self {
+            // The last people are those of `Expiry`, and `Login` needs less than half of its own.
+            Case::LoginWithEvents => Case::Login as usize * 2_500 + 1_250,
+            _ => self as usize * 2_500,
+        };
+        let (mut rows, mut next) = (Vec::new(), first);
         for (form, size) in [("alone".to_owned(), 1), (format!("batch of {BATCH}"), BATCH)] {
             let profile = self.profile(cluster, nodes.clone(), size, &mut next).await?;
             if self == Case::LogEntry {
@@ -113,7 +126,7 @@ impl Case {
             // One write, or else a slow follower would sync and apply two entries together.
             _ => (1, WINDOWS),
         };
-        let is_cold = matches!(self, Case::ColdCheck | Case::Login);
+        let is_cold = matches!(self, Case::ColdCheck | Case::Login | Case::LoginWithEvents);
         let mut send = async |sends: usize| {
             for _ in 0..sends {
                 self.send(cluster, *next..*next + size).await?;
@@ -141,7 +154,9 @@ impl Case {
             Case::ColdCheck | Case::CachedCheck => return people::check(follower, people).await,
             Case::Get => return people::get(follower, people).await,
             Case::Extension | Case::LogEntry => people::extend(leader, people).await?,
-            Case::Login | Case::Expiry => people::log_in(leader, people, None).await?,
+            Case::Login | Case::LoginWithEvents | Case::Expiry => {
+                people::log_in(leader, people, None).await?
+            }
         }
         sleep(FOLLOWER_DELAY).await;
         Ok(())

@@ -110,6 +110,35 @@ pub(crate) async fn log_in(node: &Connection, people: Range<usize>, end: Option<
     sent.await.map(drop)
 }
 
+/// Turns on the events of logins and of all sessions.
+pub(crate) async fn record_login_events(admin: &Connection) -> Result<()> {
+    let request = v1::GetRealmRequest {
+        name: REALM.to_owned(),
+        consistency: None,
+    };
+    let mut found: Vec<v1::GetRealmResponse> = admin.send(vec![request]).await?;
+    let mut realm = found
+        .pop()
+        .and_then(|found| found.realm)
+        .context("there is no realm")?;
+    let config = realm.config.get_or_insert_default();
+    config.login_events = true;
+    for rules in config.collections.values_mut() {
+        rules.session_events = rules.sessions;
+    }
+    let mut update = v1::UpdateRealmRequest {
+        etag: realm.etag.clone(),
+        realm: Some(realm),
+        ..v1::UpdateRealmRequest::default()
+    };
+    let paths = &mut update.update_mask.get_or_insert_default().paths;
+    paths.extend(["config.login_events", "config.collections"].map(str::to_owned));
+    admin
+        .send::<_, v1::UpdateRealmResponse>(vec![update])
+        .await
+        .map(drop)
+}
+
 /// The number of stored sessions, with those that have expired. This needs no other node.
 pub(crate) async fn sessions(admin: &Connection) -> Result<u64> {
     let request = v1::GetRealmRequest {

@@ -45,6 +45,7 @@ pub(crate) fn command_trace_ids(command: &Command) -> Vec<String> {
         | Body::SetClock { .. }
         | Body::ExpireRequests { .. }
         | Body::TrimChanges { .. }
+        | Body::TrimLogins { .. }
         | Body::RaiseFeatureLevel { .. } => Vec::new(),
     };
     let events = events

@@ -100,6 +100,7 @@ async fn check_traced_requests(log: &Log) {
         other_account: None,
         caller: None,
         items: Vec::new(),
+        login: None,
     };
     let change = Command {
         era: holdfast_types::Era::FIRST,

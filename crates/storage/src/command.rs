@@ -52,6 +52,7 @@ pub fn encode(command: &Command) -> Bytes {
             last_bucket: last.0.into(),
         }),
         Body::TrimChanges { index } => Kind::TrimChanges(proto::TrimChanges { index: *index }),
+        Body::TrimLogins { index } => Kind::TrimLogins(proto::TrimChanges { index: *index }),
         Body::RaiseFeatureLevel { level } => {
             Kind::RaiseFeatureLevel(proto::RaiseFeatureLevel { level: *level })
         }
@@ -118,6 +119,7 @@ pub fn decode(bytes: &Bytes) -> Result<Command, UndecodableCommand> {
             last: decode_bucket(expire.last_bucket)?,
         },
         Kind::TrimChanges(trim) => Body::TrimChanges { index: trim.index },
+        Kind::TrimLogins(trim) => Body::TrimLogins { index: trim.index },
         Kind::RaiseFeatureLevel(raise) => Body::RaiseFeatureLevel { level: raise.level },
         Kind::SetClock(set) => Body::SetClock {
             era: decode_era(set.era)?,
@@ -412,6 +414,7 @@ mod tests {
                 Body::ExpireRequests { before: Millis(before), first: Bucket(first), last: Bucket(last) }
             }),
             1 => any::<u64>().prop_map(|index| Body::TrimChanges { index }),
+            1 => any::<u64>().prop_map(|index| Body::TrimLogins { index }),
             1 => any::<u32>().prop_map(|level| Body::RaiseFeatureLevel { level }),
             1 => (0..=Era::LAST.number(), any::<u64>(), arbitrary_mutation()).prop_map(|(era, floor, record)| {
                 Body::SetClock { era: Era::numbered(era).unwrap(), request_floor: Millis(floor), record }

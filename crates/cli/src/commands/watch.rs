@@ -83,9 +83,14 @@ pub(crate) struct Watch {
     /// Include the changes of items, for the collections that are in the change feed.
     #[arg(long)]
     items: bool,
+    /// Include logins, failed logins and the end of sessions, if the realm records them. With
+    /// PostgreSQL, they go to the table holdfast_logins.
+    #[arg(long)]
+    logins: bool,
     /// Only changes of this kind (created, updated, identifiers-changed, identifier-displaced,
     /// identifier-released, verification-requested, credentials-changed, deletion-requested,
-    /// undeleted, purged, merged, merge-undone, items-changed). May be repeated.
+    /// undeleted, purged, merged, merge-undone, items-changed, logged-in, login-failed,
+    /// session-ended, sessions-ended). May be repeated.
     #[arg(long, value_name = "KIND", value_parser = change_kind)]
     kind: Vec<v1::ChangeKind>,
     /// Only changes of this field, such as display_name, identifiers or attributes.plan. May be
@@ -157,6 +162,7 @@ pub(crate) async fn run(watch: &Watch, global: &Global) -> Result<(), Failure> {
         consumer: watch.consumer.clone().unwrap_or_default(),
         context: watch.why.request_context(),
         include_items: watch.items,
+        include_logins: watch.logins,
         include_secrets: false,
     };
     let (client, call) = (global.client()?, global.call_options());
@@ -321,6 +327,7 @@ impl Watch {
             is_filtered: !(self.kind.is_empty() && self.field.is_empty() && self.state.is_empty()),
             format,
             states: &self.state,
+            has_logins: self.logins,
             is_continued,
             connect_timeout: global.timeout.unwrap_or(CONNECT_TIMEOUT),
             notify: print_notice,

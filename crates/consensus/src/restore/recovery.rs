@@ -245,6 +245,7 @@ impl LogTail {
                     | Body::SetClock { .. }
                     | Body::ExpireRequests { .. }
                     | Body::TrimChanges { .. }
+                    | Body::TrimLogins { .. }
                     | Body::RaiseFeatureLevel { .. } => {}
                 }
             }

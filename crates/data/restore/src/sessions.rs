@@ -1,12 +1,13 @@
 //! Ends the sessions and one-time codes of a restored state, because the state lacks later logouts
 //! and later uses of codes. That takes one write for each realm.
 
+use holdfast_accounts::SessionEndCause;
 use holdfast_backup::BackupError;
 use holdfast_consensus::AmendableState;
 use holdfast_machine::Body;
 use holdfast_markers::planted;
-use holdfast_storage::schema::realm;
-use holdfast_types::{Millis, SessionStampScope};
+use holdfast_storage::schema::{change, realm};
+use holdfast_types::{Actor, Millis, SessionStampScope};
 
 use crate::report::EndedSessions;
 use crate::support::local_error;
@@ -28,7 +29,13 @@ pub(crate) async fn end_sessions_and_codes(state: &mut AmendableState) -> Result
             true => one.value.code_generation,
             false => state.state().stamp.0.max(one.value.code_generation + 1),
         };
-        let mutation = realm::end_sessions(one, generation).map_err(local_error)?;
+        let mut mutation = realm::end_sessions(one, generation).map_err(local_error)?;
+        mutation.events = change::encode_realm_sessions_ended(
+            &one.value,
+            SessionEndCause::Restore,
+            &Actor::default(),
+            None,
+        );
         state
             .apply(Body::Mutate(mutation), Millis(0))
             .await

@@ -31,6 +31,8 @@ pub struct Options<'a> {
     pub format: Option<ChangeFormat>,
     /// Only accounts in these states have a row in a table. Empty: all that are not purged.
     pub states: &'a [v1::AccountState],
+    /// Whether the feed has login events, which need a second table.
+    pub has_logins: bool,
     /// Whether the change feed is filtered, so that it has only some of the changes.
     pub is_filtered: bool,
     /// Whether an earlier run has stored a cursor. That run may already have written changes after

@@ -31,7 +31,7 @@ pub struct Origin {
 impl Origin {
     /// The suffix that makes a change's id unique. In a snapshot, it is the snapshot's name.
     /// Changes to items do not raise the account's revision, so they get their time, request ID and
-    /// first item.
+    /// first item. A login event has an ID of its own.
     pub(crate) fn unique_change_id_suffix(&self, change: &v1::AccountChange) -> String {
         match change.kind() {
             v1::ChangeKind::Snapshot => format!("@{}", self.snapshot),
@@ -45,7 +45,10 @@ impl Origin {
                 let item = &blake3::hash(first.unwrap_or_default().as_bytes()).to_hex()[..16];
                 format!("@{}.{:09}@{}@{item}", time.seconds, time.nanos, change.request_id)
             }
-            _ => String::new(),
+            _ => change
+                .login
+                .as_ref()
+                .map_or_else(String::new, |login| format!("@{}", login.event_id)),
         }
     }
 }
@@ -238,5 +241,30 @@ mod tests {
                     .starts_with(start)
             );
         }
+    }
+
+    #[test]
+    fn login_events_of_one_request_have_different_ids() {
+        let ended = |event_id: &str| {
+            let login = v1::LoginEvent {
+                event_id: event_id.to_owned(),
+                cause: v1::SessionEndCause::Eviction.into(),
+                ..Default::default()
+            };
+            let change = v1::AccountChange {
+                name: "realms/default/accounts/ada".to_owned(),
+                kind: v1::ChangeKind::SessionEnded.into(),
+                login: Some(login),
+                ..Default::default()
+            };
+            serde_json::to_value(CloudEvent::new(change.into(), &Origin::default())).unwrap()
+        };
+        let first = ended("7-0");
+        assert_eq!(first["id"], "ada@0@session_ended@7-0");
+        assert_eq!(
+            first["data"]["login"],
+            serde_json::json!({ "event_id": "7-0", "cause": "EVICTION" })
+        );
+        assert_ne!(first["id"], ended("7-1")["id"]);
     }
 }

@@ -89,6 +89,15 @@ async fn copy_changes(
 fn with_cursor_hint(error: ClientError, sink: &dyn Sink) -> Error {
     let is_about_cursor = error.violations.iter().any(|wrong| wrong.field == "cursor");
     let refused = match error.reason.as_str() {
+        // Only login events are lost, so the copy needs no new snapshot.
+        "CURSOR_EXPIRED" if error.metadata.get("log").is_some_and(|log| log == "logins") => {
+            let hint = "run the command without --logins until it has caught up, or begin with a new cursor";
+            return Error {
+                message: error.to_string(),
+                hint: Some(hint.to_owned()),
+                kind: ErrorKind::Cluster(Box::new(error)),
+            };
+        }
         "CURSOR_EXPIRED" => Some(RefusedCursor::Expired),
         "INVALID_FIELD" if is_about_cursor => Some(RefusedCursor::OtherStream),
         _ => None,

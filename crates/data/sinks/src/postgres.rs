@@ -8,6 +8,7 @@
 //! confirmation was lost, a standby that lacks the last transactions has taken over, or another
 //! process writes to the table.
 
+mod logins;
 mod rows;
 mod table;
 
@@ -65,7 +66,7 @@ impl PostgresSink {
         let server = PostgresServer::with_pg_environment(address, password)?;
         let (connection, cursor) =
             opening::retry_first_connect(&server.name, connect_timeout, notify, || {
-                connect_and_prepare(&server, &table)
+                connect_and_prepare(&server, &table, options.has_logins)
             })
             .await?;
         Ok(PostgresSink {
@@ -210,8 +211,12 @@ impl Sink for PostgresSink {
 async fn connect_and_prepare(
     server: &PostgresServer,
     table: &Table,
+    has_logins: bool,
 ) -> Result<(Client, Vec<u8>), AttemptError> {
     let mut client = server.connect().await?;
     let cursor = table.prepare(&mut client).await?;
+    if has_logins {
+        table.logins.prepare(&mut client).await?;
+    }
     Ok((client, cursor))
 }

@@ -17,6 +17,7 @@ const MINUTE_MS: u64 = 60_000;
 pub fn check_config(config: &RealmConfig) -> Vec<FieldViolation> {
     let checks = account_rule_checks(config)
         .into_iter()
+        .chain(login_event_checks(config))
         .chain(list_limit_checks(config));
     let collections = config.collections.iter().filter_map(collection_violation);
     checks.filter_map(to_field_violation).chain(collections).collect()
@@ -43,6 +44,7 @@ fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)>
             "must be REALM with `ttl_max`, unless the collection has `sessions`",
         ),
         false if evicts => ("evict_oldest", "is only for a collection with `sessions`"),
+        false if rules.session_events => ("session_events", "is only for a collection with `sessions`"),
         false => return None,
         _ if rules.of_realm.is_some() => ("owner", "must be ACCOUNT for sessions"),
         _ if rules.default_ttl_ms.is_none() => ("default_ttl", "is required, because sessions must expire"),
@@ -58,7 +60,7 @@ fn session_violation(rules: &Collection) -> Option<(&'static str, &'static str)>
         _ if rules.on_merge != OnMerge::Delete => ("on_merge", "must be DELETE for sessions"),
         _ if rules.feed => (
             "feed",
-            "must be false, because sessions end without an event of their own",
+            "must be false, because the keys of sessions are secret; use `session_events`",
         ),
         _ => return None,
     })
@@ -73,6 +75,7 @@ fn realm_collection_violation(rules: &Collection) -> Option<(&'static str, &'sta
             "unique_keys",
             "is only for items of accounts; the realm has each key once anyway",
         ),
+        _ if rules.has_tokens() => ("tokens", "is only for items of accounts"),
         (None, false) => ("default_ttl", TTL_REQUIRED_MESSAGE),
         (Some(max), _) if rules.default_ttl_ms > Some(max) => ("default_ttl", "must be at most `ttl_max`"),
         _ => return None,
@@ -95,8 +98,12 @@ fn account_rule_checks(config: &RealmConfig) -> [FieldCheck; 9] {
         default_phone_region,
         change_retention_ms,
         change_log_bytes_max,
+        login_events: _,
+        login_event_retention_ms: _,
+        login_event_bytes_max: _,
         search: _,
         login_failures_max: _,
+        second_factor_failures_max: _,
         login_lockout_ms,
         passkey_counter_may_reset: _,
         username_issuer: _,
@@ -149,6 +156,21 @@ fn account_rule_checks(config: &RealmConfig) -> [FieldCheck; 9] {
             (1_000..=LOGIN_LOCKOUT_MS_MAX).contains(login_lockout_ms),
             "login_lockout",
             "must be 1 second to 365 days",
+        ),
+    ]
+}
+
+fn login_event_checks(config: &RealmConfig) -> [FieldCheck; 2] {
+    [
+        (
+            (HOUR_MS..=3_650 * DAY_MS).contains(&config.login_event_retention_ms),
+            "login_event_retention",
+            "must be 1 hour to 3,650 days",
+        ),
+        (
+            config.login_event_bytes_max >= 1_048_576,
+            "login_event_bytes_max",
+            "must be at least 1,048,576",
         ),
     ]
 }

@@ -8,8 +8,8 @@ use holdfast_types::{Bucket, Family, Millis, ShardEpoch, Stamp};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    Body, Command, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, State, Tables,
-    UnreadableRows, Write, envelope, layout,
+    Body, Command, EventLog, ExpectedRowState, FEATURE_LEVEL, Guard, Mutation, SequencedWrites, State,
+    Tables, UnreadableRows, Write, envelope, layout,
 };
 
 /// The result of applying a command. Only [`Reply::Applied`] changes rows.
@@ -87,7 +87,11 @@ pub fn apply<T: Tables>(
                 Reply::Applied { stamp }
             }
             Body::TrimChanges { index } => {
-                trim_changes(state, tables, *index);
+                trim_events(state, tables, EventLog::Changes, *index);
+                Reply::Applied { stamp }
+            }
+            Body::TrimLogins { index } => {
+                trim_events(state, tables, EventLog::Logins, *index);
                 Reply::Applied { stamp }
             }
             Body::RaiseFeatureLevel { level } => {
@@ -178,7 +182,7 @@ fn apply_mutation<T: Tables>(
         }
     }
     for (sequence, event) in mutation.events.iter().enumerate() {
-        let key = layout::change_key(state.shard, index, sequence as u32);
+        let key = EventLog::of_record(event).key(state.shard, index, sequence as u32);
         tables.put(Family::Change, key, envelope::encode(0, stamp, event));
     }
     Ok(Reply::Applied { stamp })
@@ -218,12 +222,16 @@ fn expire_requests<T: Tables>(
     }
 }
 
-fn trim_changes<T: Tables>(state: &mut State, tables: &mut T, index: u64) {
-    if index > state.change_floor {
+fn trim_events<T: Tables>(state: &mut State, tables: &mut T, log: EventLog, index: u64) {
+    let floor = match log {
+        EventLog::Changes => &mut state.change_floor,
+        EventLog::Logins => &mut state.login_floor,
+    };
+    if index > *floor {
         reached!("machine.changes-trimmed");
-        let from = layout::change_key(state.shard, state.change_floor, 0);
-        tables.delete_range(Family::Change, from, layout::change_key(state.shard, index, 0));
-        state.change_floor = index;
+        let [from, to] = [*floor, index].map(|index| log.key(state.shard, index, 0));
+        tables.delete_range(Family::Change, from, to);
+        *floor = index;
     }
 }
 
@@ -281,5 +289,8 @@ fn extend_state_digest(state: &mut State, index: u64, command: &Command, reply: 
     }
     hasher.update(&state.request_floor.0.to_be_bytes());
     hasher.update(&state.change_floor.to_be_bytes());
+    if state.login_floor > 0 {
+        hasher.update(&state.login_floor.to_be_bytes());
+    }
     state.digest = hasher.digest128().to_be_bytes();
 }

@@ -13,6 +13,7 @@ use crate::{SequencedWrites, envelope};
 pub(crate) const FIRST_LEVEL: u32 = 1;
 const SEQUENCED_LEVEL: u32 = 2;
 const SET_CLOCK_LEVEL: u32 = 5;
+const TRIM_LOGINS_LEVEL: u32 = 8;
 
 /// One proposed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,6 +64,11 @@ pub enum Body {
         /// The first log index whose events are kept.
         index: u64,
     },
+    /// Deletes the login events of entries before `index`.
+    TrimLogins {
+        /// The first log index whose events are kept.
+        index: u64,
+    },
     /// Raises the feature level. A level lower than the current one is ignored.
     RaiseFeatureLevel {
         /// The new level.
@@ -95,6 +101,7 @@ impl Body {
             | Body::RaiseFeatureLevel { .. } => FIRST_LEVEL,
             Body::Sequenced(_) => SEQUENCED_LEVEL,
             Body::SetClock { .. } => SET_CLOCK_LEVEL,
+            Body::TrimLogins { .. } => TRIM_LOGINS_LEVEL,
         }
     }
 }
@@ -109,7 +116,7 @@ pub struct Mutation {
     pub guards: Vec<Guard>,
     /// Rows to write, in order. Each key occurs at most once.
     pub writes: Vec<Write>,
-    /// Change events, in order. This crate does not interpret them.
+    /// Events, in order. This crate only [finds their log](crate::EventLog::of_record).
     pub events: Vec<Bytes>,
 }
 

@@ -4,6 +4,9 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use holdfast_types::{Bucket, Millis, RowKind, ShardId};
 
+/// The first byte of a login event's key, so that these keys follow those of all changes.
+const LOGIN_EVENT_PREFIX: u8 = 0xff;
+
 /// A change event: shard, log index, sequence within the entry.
 pub fn change_key(shard: ShardId, index: u64, sequence: u32) -> Bytes {
     let mut key = BytesMut::with_capacity(16);
@@ -13,7 +16,22 @@ pub fn change_key(shard: ShardId, index: u64, sequence: u32) -> Bytes {
     key.freeze()
 }
 
-/// Decodes a change event's key.
+/// A login event: a prefix, and then the same parts as for a change.
+pub fn login_event_key(shard: ShardId, index: u64, sequence: u32) -> Bytes {
+    let mut key = BytesMut::with_capacity(17);
+    key.put_u8(LOGIN_EVENT_PREFIX);
+    key.put_u32(shard.0);
+    key.put_u64(index);
+    key.put_u32(sequence);
+    key.freeze()
+}
+
+/// Decodes the key of an event in either log.
+pub fn decode_event_key(key: &[u8]) -> Option<(ShardId, u64, u32)> {
+    decode_change_key(key).or_else(|| decode_change_key(key.strip_prefix(&[LOGIN_EVENT_PREFIX])?))
+}
+
+/// Decodes a change event's key. `None` for any other key, also that of a login event.
 pub fn decode_change_key(key: &[u8]) -> Option<(ShardId, u64, u32)> {
     let (shard, rest) = key.split_first_chunk::<4>()?;
     let (index, rest) = rest.split_first_chunk::<8>()?;
@@ -51,5 +69,13 @@ mod tests {
         assert!(change_key(ShardId(1), 2, 4) > key);
         assert!(change_key(ShardId(1), 3, 0) > change_key(ShardId(1), 2, u32::MAX));
         assert_eq!(decode_change_key(b"short"), None);
+    }
+
+    #[test]
+    fn login_events_follow_all_changes_and_never_pass_for_one() {
+        let key = login_event_key(ShardId(0), 2, 3);
+        assert_eq!(decode_event_key(&key), Some((ShardId(0), 2, 3)));
+        assert_eq!(decode_change_key(&key), None);
+        assert!(key > change_key(ShardId(1), u64::MAX, u32::MAX));
     }
 }

@@ -21,6 +21,7 @@
 mod apply;
 mod command;
 pub mod envelope;
+mod event_log;
 pub mod layout;
 mod sequenced;
 mod state;
@@ -28,6 +29,7 @@ mod tables;
 
 pub use apply::{ApplyError, Reply, apply};
 pub use command::{Body, Command, ExpectedRowState, Guard, Mutation, Write};
+pub use event_log::EventLog;
 pub use holdfast_types::FEATURE_LEVEL;
 pub use sequenced::{SequencedChange, SequencedRow, SequencedWrites, UnreadableRows, add_row};
 pub use state::{CorruptState, State};

@@ -19,7 +19,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use holdfast_types::{Family, ShardId, Stamp};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::{Mutation, Tables, layout};
+use crate::{EventLog, Mutation, Tables, envelope};
 
 /// Rows that are written only if the shard is in the expected state.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -121,21 +121,23 @@ impl SequencedWrites {
         })
     }
 
-    /// Writes the rows to `tables`, with `index` as the log index of their change events. Returns
-    /// the number of change events.
+    /// Writes the rows to `tables`, with `index` as the log index of their events. Returns the
+    /// number of events in the change log.
     pub(crate) fn write_rows<T: Tables>(
         &self,
         shard: ShardId,
         tables: &mut T,
         index: u64,
     ) -> Result<u32, UnreadableRows> {
-        let mut changes = 0;
+        let (mut sequence, mut changes) = (0, 0);
         for row in self.decode_rows() {
             match row? {
                 (Family::Change, key, Some(event)) if key.is_empty() => {
-                    let key = layout::change_key(shard, index, changes);
-                    tables.put(Family::Change, key, event);
-                    changes += 1;
+                    let log = envelope::decode(&event)
+                        .map_or(EventLog::Changes, |stored| EventLog::of_record(&stored.body));
+                    tables.put(Family::Change, log.key(shard, index, sequence), event);
+                    sequence += 1;
+                    changes += u32::from(log == EventLog::Changes);
                 }
                 (family, key, Some(value)) => tables.put(family, key, value),
                 (family, key, None) => tables.delete(family, key),

@@ -23,6 +23,8 @@ pub struct State {
     pub request_floor: Millis,
     /// Change events of entries before this index may have been deleted.
     pub change_floor: u64,
+    /// The same for login events.
+    pub login_floor: u64,
     /// Chained hash (XXH3, 128 bits) of everything applied. It is equal on replicas that applied
     /// the same entries with the same results.
     pub digest: [u8; 16],
@@ -44,6 +46,9 @@ const ENCODED_LEN: usize = 1 + 4 + 8 + 8 + 4 + 8 + 8 + 16;
 /// can read neither such an entry nor this format.
 const FORMAT_WITH_MULTI_CHANGE_ENTRIES: u8 = 2;
 const ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES: usize = ENCODED_LEN + 8;
+/// The storage format of the state once login events were trimmed, which needs feature level 8.
+const FORMAT_WITH_LOGIN_FLOOR: u8 = 3;
+const ENCODED_LEN_WITH_LOGIN_FLOOR: usize = ENCODED_LEN + 16;
 
 impl State {
     /// The state of a shard before its first command.
@@ -55,6 +60,7 @@ impl State {
             feature_level: FIRST_LEVEL,
             request_floor: Millis(0),
             change_floor: 0,
+            login_floor: 0,
             digest: [0; 16],
             extra_changes: 0,
         }
@@ -81,11 +87,13 @@ impl State {
 
     /// Encodes the state for storage: format byte, then fixed-width big-endian fields.
     pub fn encode(&self) -> Bytes {
-        let mut out = BytesMut::with_capacity(ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES);
-        out.put_u8(match self.extra_changes {
-            0 => FORMAT,
-            _ => FORMAT_WITH_MULTI_CHANGE_ENTRIES,
-        });
+        let mut out = BytesMut::with_capacity(ENCODED_LEN_WITH_LOGIN_FLOOR);
+        let format = match (self.extra_changes, self.login_floor) {
+            (0, 0) => FORMAT,
+            (_, 0) => FORMAT_WITH_MULTI_CHANGE_ENTRIES,
+            _ => FORMAT_WITH_LOGIN_FLOOR,
+        };
+        out.put_u8(format);
         out.put_u32(self.shard.0);
         out.put_u64(self.stamp.0);
         out.put_u64(self.epoch.0);
@@ -93,20 +101,25 @@ impl State {
         out.put_u64(self.request_floor.0);
         out.put_u64(self.change_floor);
         out.put_slice(&self.digest);
-        if self.extra_changes > 0 {
+        if format != FORMAT {
             out.put_u64(self.extra_changes);
+        }
+        if format == FORMAT_WITH_LOGIN_FLOOR {
+            out.put_u64(self.login_floor);
         }
         out.freeze()
     }
 
     /// Decodes a stored state.
     pub fn decode(bytes: &[u8]) -> Result<Self, CorruptState> {
-        let extra_changes = match bytes.first() {
-            Some(&FORMAT) if bytes.len() == ENCODED_LEN => 0,
-            Some(&FORMAT_WITH_MULTI_CHANGE_ENTRIES)
-                if bytes.len() == ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES =>
-            {
-                u64::from_be_bytes(to_array(&bytes[ENCODED_LEN..]))
+        let number_at = |at: usize| u64::from_be_bytes(to_array(&bytes[at..at + 8]));
+        let (extra_changes, login_floor) = match (bytes.first(), bytes.len()) {
+            (Some(&FORMAT), ENCODED_LEN) => (0, 0),
+            (Some(&FORMAT_WITH_MULTI_CHANGE_ENTRIES), ENCODED_LEN_WITH_MULTI_CHANGE_ENTRIES) => {
+                (number_at(ENCODED_LEN), 0)
+            }
+            (Some(&FORMAT_WITH_LOGIN_FLOOR), ENCODED_LEN_WITH_LOGIN_FLOOR) => {
+                (number_at(ENCODED_LEN), number_at(ENCODED_LEN + 8))
             }
             _ => return Err(CorruptState),
         };
@@ -119,6 +132,7 @@ impl State {
             change_floor: u64::from_be_bytes(to_array(&bytes[33..41])),
             digest: to_array(&bytes[41..57]),
             extra_changes,
+            login_floor,
         })
     }
 }
@@ -142,9 +156,10 @@ mod tests {
             ..State::new(ShardId(2))
         };
         assert_eq!(state.encode()[0], 1, "release 0.1.0 reads this");
-        for extra_changes in [0, 5] {
+        for (extra_changes, login_floor) in [(0, 0), (5, 0), (0, 6), (5, 6)] {
             let state = State {
                 extra_changes,
+                login_floor,
                 ..state.clone()
             };
             assert_eq!(State::decode(&state.encode()), Ok(state.clone()));

@@ -36,7 +36,7 @@ pub struct Realm {
     /// sessions.
     #[serde(default)]
     pub session_seed: [u8; 16],
-    /// A restore increments this counter, which invalidates earlier
+    /// This rises when all sessions of the realm end, which invalidates earlier
     /// [codes](crate::VerificationCode::generation).
     #[serde(default)]
     pub code_generation: u64,
@@ -80,11 +80,19 @@ pub struct RealmConfig {
     pub change_retention_ms: u64,
     /// The approximate maximum size of the change log, in bytes.
     pub change_log_bytes_max: u64,
+    /// Whether logins and failed logins are recorded as login events.
+    pub login_events: bool,
+    /// How long login events are kept, in milliseconds of log time.
+    pub login_event_retention_ms: u64,
+    /// The approximate maximum size of the log of login events, in bytes.
+    pub login_event_bytes_max: u64,
     /// The fields by which accounts can be searched.
     pub search: SearchIndexes,
     /// The number of consecutive failed logins after which the account is locked for
     /// `login_lockout_ms`. `0`: never.
     pub login_failures_max: u32,
+    /// The same for failed second factors. Each further one locks the account again.
+    pub second_factor_failures_max: u32,
     /// How long the lockout after failed logins lasts, in milliseconds.
     pub login_lockout_ms: u64,
     /// Whether a login is accepted with a passkey signature counter of `0` if the stored counter is
@@ -136,6 +144,17 @@ impl RealmConfig {
             .is_some_and(|rules| rules.sessions)
     }
 
+    /// The collections that record the end of their sessions as login events.
+    pub fn collections_with_session_events(&self) -> impl Iterator<Item = &String> {
+        let asking = self.collections.iter().filter(|(_, rules)| rules.session_events);
+        asking.map(|(name, _)| name)
+    }
+
+    /// Whether the realm or one of its collections records login events.
+    pub fn records_login_events(&self) -> bool {
+        self.login_events || self.collections_with_session_events().next().is_some()
+    }
+
     /// The rate limit and quota of this caller.
     pub fn limits_of_caller(&self, caller: &str) -> Share {
         let own = self.caller_shares.get(caller);
@@ -165,13 +184,17 @@ impl Default for RealmConfig {
             request_window_ms: 3_600_000,
             max_record_bytes: 256 * 1024,
             unverified: UnverifiedPolicy::LookupAndHold,
-            displace_unverified: false,
+            displace_unverified: true,
             email_local_part_case_insensitive: true,
             default_phone_region: String::new(),
             change_retention_ms: 7 * DAY_MS,
             change_log_bytes_max: 512 * 1024 * 1024,
+            login_events: false,
+            login_event_retention_ms: 7 * DAY_MS,
+            login_event_bytes_max: 512 * 1024 * 1024,
             search: SearchIndexes::default(),
             login_failures_max: 0,
+            second_factor_failures_max: 10,
             login_lockout_ms: 15 * 60_000,
             passkey_counter_may_reset: false,
             username_issuer: String::new(),

@@ -7,8 +7,10 @@
 //! big-endian with a fixed width, so keys sort like their parts.
 
 mod fate;
+mod ways_in;
 
 pub use self::fate::Fate;
+pub use self::ways_in::WayIn;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -141,7 +143,8 @@ row_kinds! {
     /// The deadline of a session. Key: prefix, realm, deadline, account id, `/`, collection, `/`,
     /// the session's key.
     SessionDue: Due, AfterBuckets, Account, Personal, Plain;
-    /// A change of an account, with its actor and reason. Key: shard, log index, sequence.
+    /// A change of an account, with its actor and reason, or a login event. Key: a prefix for login
+    /// events, shard, log index, sequence.
     Change: Change, Any, Account, Plain, Personal;
 
     /// An entry of a search index. Key: prefix, realm, field, state, value, account id.

@@ -1,13 +1,13 @@
-//! Deletes the changes and audit records that are no longer kept, and the progress of imports that
-//! have stopped.
+//! Deletes the changes, login events and audit records that are no longer kept, and the progress of
+//! imports that have stopped.
 
-use holdfast_machine::{Body, Mutation};
+use holdfast_machine::{Body, EventLog, Mutation};
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::SHARD;
 use holdfast_storage::engine::{EngineError, View};
 use holdfast_storage::schema;
 use holdfast_storage::schema::change::ChangeLog;
-use holdfast_types::{AuditKind, Millis};
+use holdfast_types::{AuditKind, Millis, RealmConfig};
 
 use super::propose;
 use super::runner::{ScanStep, Task};
@@ -54,23 +54,27 @@ pub(crate) async fn trim_audit_log(task: &Task) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Deletes changes that are no longer kept, and the progress of imports that have stopped.
+/// Deletes events that are no longer kept, and the progress of imports that have stopped.
 pub(crate) async fn trim_changes(task: &Task) -> Result<(), Failure> {
     let shard = &task.shard;
     let by_entries = match shard.node.config.history.change_entries {
         0 => 0,
         limit => shard.group.index_before_newest(limit),
     };
-    let (view, applied) = shard
-        .group
-        .view_at()
-        .map_err(|error| shard.stop_on_unreadable_row(&error))?;
-    if let Some(index) = task
-        .read(move |input| first_retained_index(&*view, applied, by_entries, input.safe_time))
-        .await?
-    {
-        let trim = propose(shard, Body::TrimChanges { index });
-        task.writer.with_sequencer_paused(trim).await?;
+    for (log, by_entries) in [(EventLog::Changes, by_entries), (EventLog::Logins, 0)] {
+        let (view, applied) = shard
+            .group
+            .view_at()
+            .map_err(|error| shard.stop_on_unreadable_row(&error))?;
+        let first =
+            task.read(move |input| first_retained_index(&*view, log, applied, by_entries, input.safe_time));
+        if let Some(index) = first.await? {
+            let body = match log {
+                EventLog::Changes => Body::TrimChanges { index },
+                EventLog::Logins => Body::TrimLogins { index },
+            };
+            task.writer.with_sequencer_paused(propose(shard, body)).await?;
+        }
     }
     task.scan((), |input, ()| {
         let before = input.safe_time.minus(IMPORT_IDLE_MS);
@@ -79,23 +83,34 @@ pub(crate) async fn trim_changes(task: &Task) -> Result<(), Failure> {
     .await
 }
 
-/// The first log index that the change log must keep, or `None` if there is too little to delete.
-/// All realms share one change log, so the longest retention time and the largest size limit apply.
-/// This node's limit on the number of changes also allows deleting those before the index
-/// `by_entries`. `view` includes the log up to `applied`.
+/// How long a log's events are kept in milliseconds, and how many bytes of them. All realms share
+/// each log, so the largest limits apply.
+fn limits(view: &dyn View, log: EventLog) -> Result<(u64, u64), EngineError> {
+    let realms = schema::realm::all(view).map(|realm| Ok(realm?.value.config));
+    let mut configs = realms.collect::<Result<Vec<_>, EngineError>>()?;
+    // The defaults of a realm without login events must not outweigh the choice of one with them.
+    if log == EventLog::Logins && configs.iter().any(RealmConfig::records_login_events) {
+        configs.retain(RealmConfig::records_login_events);
+    }
+    let each = configs.iter().map(|config| match log {
+        EventLog::Changes => (config.change_retention_ms, config.change_log_bytes_max),
+        EventLog::Logins => (config.login_event_retention_ms, config.login_event_bytes_max),
+    });
+    Ok(each.fold((0, 0), |(ms, bytes), one| (one.0.max(ms), one.1.max(bytes))))
+}
+
+/// The first log index that a log must keep, or `None` if there is too little to delete. This
+/// node's limit on the number of changes also allows deleting those before the index `by_entries`.
+/// `view` includes the Raft log up to `applied`.
 fn first_retained_index(
     view: &dyn View,
+    which: EventLog,
     applied: u64,
     by_entries: u64,
     safe_time: Millis,
 ) -> Result<Option<u64>, EngineError> {
-    let log = ChangeLog::open(view, SHARD, applied)?;
-    let (mut retention_ms, mut bytes_max) = (0, 0);
-    for realm in schema::realm::all(view) {
-        let config = realm?.value.config;
-        retention_ms = config.change_retention_ms.max(retention_ms);
-        bytes_max = config.change_log_bytes_max.max(bytes_max);
-    }
+    let log = ChangeLog::open(view, SHARD, applied)?.select(which);
+    let (retention_ms, bytes_max) = limits(view, which)?;
     let oldest = schema::clock::corrections(view)?.stamp_at(safe_time.minus(retention_ms));
     let by_time = log.first_change_since_stamp(oldest)?;
     let by_time = by_time.map_or(applied + 1, |place| place.index);
@@ -107,9 +122,14 @@ fn first_retained_index(
         return Ok(None);
     };
     // Changes are deleted only in large steps, because each deletion adds an entry to the Raft log,
-    // even in an idle cluster.
+    // even in an idle cluster. But once login events are turned off, no large step may ever come.
     let kept = log.kept();
-    let step = (kept.end - kept.start) / 100;
+    let is_last_step = which == EventLog::Logins && by_time > applied;
+    let step = if is_last_step {
+        0
+    } else {
+        (kept.end - kept.start) / 100
+    };
     Ok((last.index > kept.start + step).then_some(last.index))
 }
 
@@ -127,6 +147,11 @@ mod tests {
 
     /// A log with one change each hour, at the log indexes 10, 20 and so on.
     fn retained_index(hours: u64, rules: RealmConfig, entries_max: u64) -> Option<u64> {
+        retained_index_of(EventLog::Changes, hours, rules, entries_max)
+    }
+
+    /// The same for either log. Both have an event at each of those indexes.
+    fn retained_index_of(log: EventLog, hours: u64, rules: RealmConfig, entries_max: u64) -> Option<u64> {
         let engine = FaultyDisk::new(0).open().unwrap();
         let mut batch = Batch::default();
         let realm = Realm {
@@ -155,12 +180,17 @@ mod tests {
             other_account: None,
             caller: None,
             items: Vec::new(),
+            login: None,
         };
         let change = schema::change::encode(realm.number, &change);
         for hour in 1..=hours {
             let stamp = Stamp::earliest_in_first_era(Millis(hour * HOUR_MS));
-            let key = layout::change_key(SHARD, hour * 10, 0);
-            batch.put(Family::Change, key, envelope::encode(0, stamp, &change));
+            for key in [
+                EventLog::Changes.key(SHARD, hour * 10, 0),
+                EventLog::Logins.key(SHARD, hour * 10, 1),
+            ] {
+                batch.put(Family::Change, key, envelope::encode(0, stamp, &change));
+            }
         }
         let state = State {
             stamp: Stamp::earliest_in_first_era(Millis(hours * HOUR_MS)),
@@ -172,7 +202,14 @@ mod tests {
             0 => 0,
             _ => hours * 10 - entries_max,
         };
-        first_retained_index(&*engine.view(), hours * 10, by_entries, Millis(hours * HOUR_MS)).unwrap()
+        first_retained_index(
+            &*engine.view(),
+            log,
+            hours * 10,
+            by_entries,
+            Millis(hours * HOUR_MS),
+        )
+        .unwrap()
     }
 
     #[test]
@@ -190,5 +227,22 @@ mod tests {
             ..rules()
         };
         assert_eq!(retained_index(100, small, 0), Some(1_000));
+    }
+
+    #[test]
+    fn login_events_have_their_own_limits() {
+        let both = |rules: RealmConfig| {
+            [EventLog::Changes, EventLog::Logins].map(|log| retained_index_of(log, 100, rules.clone(), 0))
+        };
+        let short = RealmConfig {
+            login_event_retention_ms: 24 * HOUR_MS,
+            ..RealmConfig::default()
+        };
+        assert_eq!(both(short), [None, Some(750)]);
+        let small = RealmConfig {
+            login_event_bytes_max: 0,
+            ..RealmConfig::default()
+        };
+        assert_eq!(both(small), [None, Some(1_000)]);
     }
 }

@@ -126,6 +126,25 @@ async fn check_collection_changes(
     declarations::check(&calls.writer, view, realm, &after, call.deadline).await
 }
 
+/// The previous release would drop the rules of login events, and cannot read such events.
+pub(super) fn require_level_for_login_events(shard: &Shard, config: &RealmConfig) -> Result<(), Failure> {
+    let limits = |config: &RealmConfig| (config.login_event_retention_ms, config.login_event_bytes_max);
+    if config.records_login_events() || limits(config) != limits(&RealmConfig::default()) {
+        holdfast_node_shard::write::feature_level::require(shard, holdfast_types::Feature::LoginEvents)?;
+    }
+    Ok(())
+}
+
+/// The previous release would drop the rule `tokens`, and a takeover would then spare them.
+pub(super) fn require_level_for_tokens(shard: &Shard, config: &RealmConfig) -> Result<(), Failure> {
+    match config.collections.values().any(|rules| rules.tokens.is_some()) {
+        true => {
+            holdfast_node_shard::write::feature_level::require(shard, holdfast_types::Feature::LoginRules)
+        }
+        false => Ok(()),
+    }
+}
+
 /// The realm after an update.
 fn evaluate_realm_update(
     shard: &Shard,
@@ -135,6 +154,8 @@ fn evaluate_realm_update(
 ) -> Result<WriteDecision<Realm>, Failure> {
     let found = realm_if_etag_matches(shard, view, &update.realm, &update.etag)?;
     let mut config = update.rules.apply(&found.value.config);
+    require_level_for_tokens(shard, &config)?;
+    require_level_for_login_events(shard, &config)?;
     let (stamp, safe_time) = (shard.machine_state_in(&**view)?.stamp, shard.safe_time(&**view)?);
     let mut violations = Vec::new();
     for (name, collection) in &mut config.collections {
@@ -152,6 +173,8 @@ fn evaluate_realm_update(
                      unconfirmed; check the clocks, and run `holdfast cluster confirm-time`",
                 ));
             }
+        } else if collection.sessions {
+            collection.session_rules.declared = Some(stamp);
         }
         // A request that omits `secret` must not expose a collection that was declared secret.
         collection.secret = collection.secret.or(before.and_then(|before| before.secret));
@@ -182,6 +205,8 @@ fn resource_limits(config: &RealmConfig) -> impl PartialEq {
         config.request_window_ms,
         config.change_retention_ms,
         config.change_log_bytes_max,
+        config.login_event_retention_ms,
+        config.login_event_bytes_max,
     );
     (config.share, &config.caller_shares, kept)
 }

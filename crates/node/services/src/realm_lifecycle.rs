@@ -134,7 +134,7 @@ fn evaluate_realm_creation(
     if all.len() >= REALMS_MAX {
         let why =
             format!("a cluster has at most {REALMS_MAX} realms, including those that wait for their purge");
-        let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("realm", why);
+        let problem = Problem::over_limit("realm", why);
         return Err(problem
             .fact("what", "realms")
             .fact("limit", REALMS_MAX)
@@ -149,6 +149,8 @@ fn evaluate_realm_creation(
         realm.config.mirror = None;
     }
     realm.config = rules.apply(&realm.config);
+    super::realm::require_level_for_tokens(shard, &realm.config)?;
+    super::realm::require_level_for_login_events(shard, &realm.config)?;
     // A new realm has no accounts, so its search indexes need no build.
     let fields = std::mem::take(&mut realm.config.search.fields);
     realm.config.search = SearchIndexes {
@@ -190,7 +192,10 @@ fn evaluate_realm_deletion(
         purge_time: now.plus(request.details),
         purged: false,
     };
-    set_deletion(shard, &**view, &found, Some(deletion))
+    let (after, mut mutation) = set_deletion(shard, &**view, &found, Some(deletion))?;
+    let cause = holdfast_accounts::SessionEndCause::Deletion;
+    mutation.events = schema::change::encode_realm_sessions_ended(&after, cause, &request.actor, None);
+    Ok((after, mutation))
 }
 
 fn evaluate_realm_undeletion(

@@ -1,36 +1,102 @@
-//! The methods that end sessions. EndSessions and EndRealmSessions each write one row, however many
-//! sessions there are. EndSession looks for its session first.
+//! The methods that rotate and end sessions. EndSessions and EndRealmSessions each write one row,
+//! however many sessions there are. EndSession looks for its session first.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use holdfast_accounts::{self as accounts, Found, ItemAction, ItemKey, Operation, SessionAction};
+use holdfast_accounts::{self as accounts, Found, ItemAction, ItemKey, Operation, SessionAction, View as _};
 use holdfast_node_base::admission::Permit;
-use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_base::random::random_source_failure;
 use holdfast_node_calls::Calls;
 use holdfast_node_calls::call::Call;
 use holdfast_node_calls::mutations::execute;
 use holdfast_node_calls::router::ExecuteOnLeader;
+use holdfast_node_calls::session_scans::{self, APPLIED};
 use holdfast_node_shard::collections::{self, CollectionAccess};
 use holdfast_node_shard::realms;
 use holdfast_node_shard::rows::fresh_rows;
 use holdfast_node_shard::write::change::{ReadFreshness, WriteDecision};
-use holdfast_storage::engine::View;
 use holdfast_storage::schema;
-use holdfast_types::{Realm, SessionStampScope};
+use holdfast_types::{Item, ItemPlace, RealmId, Rejection, SessionStampScope};
 use holdfast_wire::convert::mutations::{TargetAccount, WriteRequest};
+use holdfast_wire::convert::read_mask::ReadMask;
 use holdfast_wire::convert::reads::Freshness;
-use holdfast_wire::convert::{lifecycle, realm_life, transactions};
-use holdfast_wire::status::{OutcomeView, Problem, Reason};
+use holdfast_wire::convert::{accounts as messages, items, lifecycle, realm_life, time, transactions};
+use holdfast_wire::status::Reason;
 use holdfast_wire::v1;
 
 use super::Service;
 
-/// Maximum number of times that EndSession scans for its session while the account's sessions keep
-/// changing.
+/// Maximum number of times that EndSession scans for its session while that keeps getting new keys.
+/// One scan is enough once the upgrade is final.
 const SESSION_SCANS_MAX: u32 = 16;
+
+impl ExecuteOnLeader<Service> for v1::RotateSessionRequest {
+    async fn run(
+        self,
+        calls: &Calls,
+        call: &Call,
+        permit: Option<Arc<Permit>>,
+    ) -> Result<Self::Response, Failure> {
+        let (new_key, has_mask) = (self.new_key.clone(), self.read_mask.is_some());
+        let request = transactions::rotate_session(self)?;
+        let step = request.operation.transaction().and_then(|all| all.steps.first());
+        let place = ItemPlace::new(step.map_or("", |step| &step.place.collection), new_key);
+        let mask = has_mask.then(|| request.mask.clone());
+        let (realm, done) = execute(calls, request, call, permit).await?;
+        let key = ItemKey::new(&done.account.id, &place);
+        let read = Box::pin(read_rotated_session(calls, call, (&realm, &key), mask.as_ref())).await;
+        Ok(v1::RotateSessionResponse {
+            account_id: done.account.id.to_string(),
+            etag: done.items.revision.to_string(),
+            expire_time: done.items.expire_time.map(time::timestamp),
+            consistency_token: calls.shard.token(done.realm, done.index),
+            ..read.map_err(|failure| failure.after("the session has its new key"))?
+        })
+    }
+}
+
+/// The fields of the response that a check of the session would return.
+async fn read_rotated_session(
+    calls: &Calls,
+    call: &Call,
+    (realm, key): (&RealmId, &ItemKey),
+    mask: Option<&ReadMask>,
+) -> Result<v1::RotateSessionResponse, Failure> {
+    let fresh = fresh_rows(&calls.shard, realm, &APPLIED, call.deadline)
+        .await?
+        .with_read_mask(mask);
+    let clock = fresh.log_clock()?;
+    let read = fresh.read(|rows| {
+        let account = match mask {
+            Some(_) => rows.account(&key.account)?,
+            None => rows.account_header(&key.account)?,
+        };
+        Ok((
+            accounts::find_item(rows, rows.realm(), key, clock)?,
+            account.map(|row| row.value),
+        ))
+    });
+    let (item, account) = read.await?;
+    let item = match item {
+        Found::In(_, item) => item,
+        Found::Refused(_) => None,
+        Found::Moving => return Err(Rejection::ItemsMoving.into()),
+    };
+    let name = items::item_name(realm, &key.account, &key.place);
+    let state = account.as_ref().map(|account| messages::state(account.state()));
+    // A late retry must not show the account to a holder whose session has ended.
+    let account = account.filter(|_| item.is_some());
+    Ok(v1::RotateSessionResponse {
+        item: item.map(|item| fresh.item_message(name, &key.place, item)),
+        account_state: state.unwrap_or_default().into(),
+        account: mask
+            .zip(account)
+            .map(|(mask, account)| mask.apply(messages::to_message(realm, account))),
+        ..v1::RotateSessionResponse::default()
+    })
+}
 
 impl ExecuteOnLeader<Service> for v1::EndSessionRequest {
     async fn run(
@@ -64,12 +130,7 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
         return Ok(());
     };
     let (shard, step) = (&calls.shard, &mut transaction.steps[0]);
-    let ItemAction::Session(SessionAction::End {
-        id: Some(id),
-        key,
-        revision,
-    }) = &mut step.action
-    else {
+    let ItemAction::Session(SessionAction::End { id: Some(id), key }) = &mut step.action else {
         return Ok(());
     };
     let fresh = fresh_rows(shard, &request.realm, &Freshness::default(), call.deadline).await?;
@@ -84,26 +145,26 @@ async fn find_session(calls: &Calls, call: &Call, request: &mut WriteRequest) ->
         CollectionAccess::Write,
     )?;
     let found = fresh.read(|rows| accounts::find_inventory(rows, rows.realm(), account));
-    let Found::In(account, inventory) = found.await? else {
+    let Found::In(account, _) = found.await? else {
         return Ok(());
     };
-    let (mut state, mut after) = ((fresh.view.clone(), Box::new(fresh.realm().clone())), None);
-    while !call.deadline.has_passed() {
-        let (ring, collection, id) = (shard.keys.ring.clone(), ItemKey::new(&account, &step.place), *id);
-        let search = move |(view, realm): &mut (Arc<dyn View>, Box<Realm>)| {
-            schema::item::find_session(&**view, (&ring, realm), (&collection, id), after)
-        };
-        let searched;
-        (state, searched) = shard.node.budget.run(Priority::Normal, state, search).await;
-        match searched.map_err(|error| shard.stop_on_unreadable_row(&error))? {
-            ControlFlow::Continue(position) => after = Some(position),
-            ControlFlow::Break(found) => {
-                (*key, *revision) = (found, inventory.revision);
-                return Ok(());
-            }
+    let id = *id;
+    let search = move |found: &mut Option<String>, place: ItemPlace, item: &Item| {
+        if item.session.is_none_or(|session| session.id != id) {
+            return ControlFlow::Continue(());
         }
-    }
-    Err(Problem::deadline(OutcomeView::NotApplied).into())
+        *found = Some(place.key);
+        ControlFlow::Break(())
+    };
+    *key = session_scans::scan(
+        (calls, call),
+        &fresh,
+        &ItemKey::new(&account, &step.place),
+        None,
+        search,
+    )
+    .await?;
+    Ok(())
 }
 
 impl ExecuteOnLeader<Service> for v1::EndSessionsRequest {
@@ -139,8 +200,12 @@ impl ExecuteOnLeader<Service> for v1::EndRealmSessionsRequest {
         );
         let changed = calls.writer.change("the realm's sessions", basis, |view| {
             let realm = realms::by_name(&calls.shard, view, &request.realm)?;
-            let mutation = schema::realm::end_sessions(&realm, realm.value.code_generation)
-                .map_err(random_source_failure)?;
+            let mut mutation =
+                schema::realm::end_sessions(&realm, schema::realm::next_code_generation(&realm))
+                    .map_err(random_source_failure)?;
+            let (cause, caller) = (holdfast_accounts::SessionEndCause::Request, Some(&call.caller));
+            mutation.events =
+                schema::change::encode_realm_sessions_ended(&realm.value, cause, &request.actor, caller);
             let ended = (
                 realm.value.number,
                 SessionStampScope::of_realm(&realm.value.config),

@@ -71,6 +71,7 @@ pub(super) fn minimal_account(id: &str) -> Account {
         create_time: Millis(1),
         update_time: Millis(1),
         sessions_ended_ms: 0,
+        secure_time: None,
     }
 }
 
@@ -127,6 +128,7 @@ fn identifier() -> impl Strategy<Value = Identifier> {
                 login_enabled,
                 verification,
                 create_time,
+                origin: Default::default(),
             },
         )
 }
@@ -208,6 +210,7 @@ pub(super) fn account() -> impl Strategy<Value = Account> {
             create_time,
             update_time,
             sessions_ended_ms: 0,
+            secure_time: None,
         },
     )
 }
@@ -221,27 +224,35 @@ pub(super) fn claim() -> impl Strategy<Value = Claim> {
 }
 
 fn passkey_details() -> impl Strategy<Value = PasskeyDetails> {
-    (any::<[Option<bool>; 3]>(), any::<[Vec<u8>; 4]>(), text()).prop_map(
-        |(
-            [backup_eligible, backup_state, user_verified],
-            [
+    (
+        any::<[Option<bool>; 3]>(),
+        any::<[Vec<u8>; 4]>(),
+        text(),
+        any::<bool>(),
+    )
+        .prop_map(
+            |(
+                [backup_eligible, backup_state, user_verified],
+                [
+                    aaguid,
+                    user_handle,
+                    attestation_object,
+                    attestation_client_data_json,
+                ],
+                rp_id,
+                is_second_factor,
+            )| PasskeyDetails {
+                is_second_factor,
+                backup_eligible,
+                backup_state,
+                user_verified,
                 aaguid,
                 user_handle,
+                rp_id,
                 attestation_object,
                 attestation_client_data_json,
-            ],
-            rp_id,
-        )| PasskeyDetails {
-            backup_eligible,
-            backup_state,
-            user_verified,
-            aaguid,
-            user_handle,
-            rp_id,
-            attestation_object,
-            attestation_client_data_json,
-        },
-    )
+            },
+        )
 }
 
 fn credential_value() -> impl Strategy<Value = CredentialValue> {
@@ -353,6 +364,7 @@ pub(super) fn verification_codes() -> impl Strategy<Value = Vec<VerificationCode
         .prop_map(
             |([hash, identifier], method, expire_time, use_time, purpose, pending, generation)| {
                 VerificationCode {
+                    session_stamp: None,
                     generation,
                     purpose,
                     pending,
@@ -510,6 +522,7 @@ pub(super) fn change_event() -> impl Strategy<Value = ChangeEvent> {
                 other_account,
                 caller,
                 items: Vec::new(),
+                login: None,
             },
         )
 }
@@ -534,7 +547,7 @@ fn any_realm_config() -> impl Strategy<Value = RealmConfig> {
     let policy = select(vec![UnverifiedPolicy::LookupAndHold, UnverifiedPolicy::HoldOnly]);
     (
         any::<[u64; 6]>(),
-        any::<[u32; 2]>(),
+        any::<[u32; 3]>(),
         policy,
         any::<[bool; 3]>(),
         text(),
@@ -551,7 +564,7 @@ fn any_realm_config() -> impl Strategy<Value = RealmConfig> {
                     change_log_bytes_max,
                     login_lockout_ms,
                 ],
-                [max_record_bytes, login_failures_max],
+                [max_record_bytes, login_failures_max, second_factor_failures_max],
                 unverified,
                 [fold, displace_unverified, passkey_counter_may_reset],
                 region,
@@ -569,8 +582,12 @@ fn any_realm_config() -> impl Strategy<Value = RealmConfig> {
                     default_phone_region: region,
                     change_retention_ms,
                     change_log_bytes_max,
+                    login_events: !fold,
+                    login_event_retention_ms: !change_retention_ms,
+                    login_event_bytes_max: !change_log_bytes_max,
                     search,
                     login_failures_max,
+                    second_factor_failures_max,
                     login_lockout_ms,
                     quarantine_by_kind_ms,
                     passkey_counter_may_reset,

@@ -4,17 +4,23 @@
 //!
 //! A change has the same stamp as the account's row that was written with it. [`ChangeLog`] finds
 //! changes by stamp.
+//!
+//! Login events have the same record, after a marker byte, in a [log of their own](EventLog).
 
 mod log;
+mod login;
 
 use std::ops::Bound;
 
 use bytes::Bytes;
-use holdfast_accounts::{ChangeEvent, ChangeKind, ItemChange, Versioned};
-use holdfast_machine::layout;
-use holdfast_types::{
-    AccountId, Actor, Caller, Family, ItemPlace, RealmNumber, RequestId, RowKind, ShardId, Stamp,
+use holdfast_accounts::{
+    ChangeEvent, ChangeKind, ItemChange, SessionEndCause, Versioned, realm_sessions_ended,
 };
+use holdfast_machine::{EventLog, layout};
+use holdfast_types::{
+    AccountId, Actor, Caller, Family, ItemPlace, Realm, RealmNumber, RequestId, RowKind, ShardId, Stamp,
+};
+use prost::Message;
 use uuid::Uuid;
 
 use super::cursor::Cursor;
@@ -42,7 +48,8 @@ pub struct ChangeRow {
 
 /// Encodes the record of a change.
 pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
-    encode_message(&proto::ChangeEvent {
+    let message = proto::ChangeEvent {
+        login: event.login.as_deref().map(login::to_proto),
         realm: realm.0,
         kind: kind_to_proto(event.kind).into(),
         account: event.account.as_str().to_owned(),
@@ -74,12 +81,31 @@ pub fn encode(realm: RealmNumber, event: &ChangeEvent) -> Bytes {
             .other_account
             .as_ref()
             .map_or_else(String::new, |id| id.as_str().to_owned()),
-    })
+    };
+    if event.login.is_none() {
+        return encode_message(&message);
+    }
+    let mut record = Vec::with_capacity(1 + message.encoded_len());
+    record.push(EventLog::LOGIN_MARKER);
+    message.encode(&mut record).expect("a vector grows as needed");
+    record.into()
+}
+
+/// The records that report the end of all sessions of a realm. See [`realm_sessions_ended`].
+pub fn encode_realm_sessions_ended(
+    realm: &Realm,
+    cause: SessionEndCause,
+    actor: &Actor,
+    caller: Option<&Caller>,
+) -> Vec<Bytes> {
+    let events = realm_sessions_ended(realm, cause, actor, caller);
+    events.map(|event| encode(realm.number, &event)).collect()
 }
 
 /// Decodes the record of a change.
 pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
-    let event: proto::ChangeEvent = decode_message(FAMILY, record)?;
+    let start = usize::from(EventLog::of_record(&record) == EventLog::Logins);
+    let event: proto::ChangeEvent = decode_message(FAMILY, record.slice(start..))?;
     let kinds = event
         .identifier_kinds
         .into_iter()
@@ -113,6 +139,7 @@ pub fn decode(record: Bytes) -> Result<(RealmNumber, ChangeEvent), Damaged> {
             .filter(|name| !name.is_empty())
             .map(Caller::new),
         other_account: other_account.map(account_id).transpose()?,
+        login: event.login.map(login::from_proto).transpose()?.map(Box::new),
     };
     Ok((RealmNumber(event.realm), decoded))
 }
@@ -146,6 +173,10 @@ fn kind_to_proto(kind: ChangeKind) -> proto::ChangeKind {
         ChangeKind::Merged => proto::ChangeKind::Merged,
         ChangeKind::MergeUndone => proto::ChangeKind::MergeUndone,
         ChangeKind::ItemsChanged => proto::ChangeKind::ItemsChanged,
+        ChangeKind::LoggedIn => proto::ChangeKind::LoggedIn,
+        ChangeKind::LoginFailed => proto::ChangeKind::LoginFailed,
+        ChangeKind::SessionEnded => proto::ChangeKind::SessionEnded,
+        ChangeKind::SessionsEnded => proto::ChangeKind::SessionsEnded,
     }
 }
 
@@ -164,6 +195,10 @@ fn kind_from_proto(number: i32) -> Result<ChangeKind, Damaged> {
         Ok(proto::ChangeKind::Merged) => Ok(ChangeKind::Merged),
         Ok(proto::ChangeKind::MergeUndone) => Ok(ChangeKind::MergeUndone),
         Ok(proto::ChangeKind::ItemsChanged) => Ok(ChangeKind::ItemsChanged),
+        Ok(proto::ChangeKind::LoggedIn) => Ok(ChangeKind::LoggedIn),
+        Ok(proto::ChangeKind::LoginFailed) => Ok(ChangeKind::LoginFailed),
+        Ok(proto::ChangeKind::SessionEnded) => Ok(ChangeKind::SessionEnded),
+        Ok(proto::ChangeKind::SessionsEnded) => Ok(ChangeKind::SessionsEnded),
         Ok(proto::ChangeKind::Unspecified) | Err(_) => {
             Err(Damaged::new(FAMILY, format!("{number} is not a kind of change")))
         }
@@ -178,14 +213,24 @@ pub fn changes_from<'v>(
     index: u64,
     sequence: u32,
 ) -> impl Iterator<Item = Result<ChangeRow, EngineError>> + Send + use<'v> {
-    let from = Bound::Included(layout::change_key(shard, index, sequence));
-    let end = Bound::Included(layout::change_key(shard, u64::MAX, u32::MAX));
+    events_from(view, EventLog::Changes, shard, index, sequence)
+}
+
+fn events_from<'v>(
+    view: &'v dyn View,
+    log: EventLog,
+    shard: ShardId,
+    index: u64,
+    sequence: u32,
+) -> impl Iterator<Item = Result<ChangeRow, EngineError>> + Send + use<'v> {
+    let from = Bound::Included(log.key(shard, index, sequence));
+    let end = Bound::Included(log.key(shard, u64::MAX, u32::MAX));
     Cursor::new(view, FAMILY, from, end).map(|row| read_row(&row?).map_err(EngineError::from))
 }
 
-fn read_row((key, value): &Row) -> Result<ChangeRow, Damaged> {
+pub(super) fn read_row((key, value): &Row) -> Result<ChangeRow, Damaged> {
     let (_, index, sequence) =
-        layout::decode_change_key(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
+        layout::decode_event_key(key).ok_or_else(|| Damaged::new(FAMILY, "its key has the wrong format"))?;
     let Versioned {
         value: (realm, event),
         stamp,
@@ -240,6 +285,7 @@ mod tests {
             other_account: None,
             caller: None,
             items: Vec::new(),
+            login: None,
         }
     }
 
@@ -256,6 +302,27 @@ mod tests {
                 "4805",                                 // previous stamp
             )
         );
+    }
+
+    #[test]
+    fn a_login_event_has_a_marker_and_keeps_its_cause() {
+        for cause in holdfast_accounts::SessionEndCause::ALL {
+            let details = holdfast_accounts::LoginDetails {
+                collection: "s".into(),
+                session: Some(holdfast_types::SessionId([0xbb; 12])),
+                cause: Some(cause),
+                ..Default::default()
+            };
+            let ended = ChangeEvent {
+                kind: ChangeKind::SessionEnded,
+                login: Some(Box::new(details)),
+                ..event()
+            };
+            let record = encode(RealmNumber(7), &ended);
+            let end = format!("6a132201732a0c{}38{:02x}", "bb".repeat(12), cause as u8);
+            assert!(hex(&record).starts_with("0008071010") && hex(&record).ends_with(&end));
+            assert_eq!(decode(record), Ok((RealmNumber(7), ended)));
+        }
     }
 
     #[test]

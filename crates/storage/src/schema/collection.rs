@@ -23,6 +23,8 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
         secret: collection.secret,
         unique_keys: collection.unique_keys,
         sessions: collection.sessions,
+        tokens: collection.tokens,
+        session_events: collection.session_events,
         session_rules: Some(collection.session_rules)
             .filter(|rules| *rules != SessionRules::default())
             .map(|rules| proto::SessionRules {
@@ -30,6 +32,9 @@ pub(super) fn to_proto(collection: &Collection) -> proto::Collection {
                 evicts: rules.evicts,
                 raised_stamp: rules.raise.map(|raise| raise.stamp.0),
                 ended_through_ms: rules.raise.map_or(0, |raise| raise.ended_through.0),
+                replaced_lifetime_ms: rules.raise.and_then(|raise| raise.replaced_ms),
+                declared_stamp: rules.declared.map(|stamp| stamp.0),
+                only_login_stores: rules.only_login_stores,
             }),
         of_realm: collection.of_realm.map(|rules| proto::OfRealm {
             ttl_max_ms: rules.ttl_max_ms,
@@ -62,6 +67,8 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
         secret: stored.secret,
         unique_keys: stored.unique_keys,
         sessions: stored.sessions,
+        tokens: stored.tokens,
+        session_events: stored.session_events,
         session_rules: stored
             .session_rules
             .map_or_else(SessionRules::default, |rules| SessionRules {
@@ -70,7 +77,10 @@ pub(super) fn from_proto(stored: proto::Collection) -> Result<Collection, Damage
                 raise: rules.raised_stamp.map(|stamp| Raise {
                     stamp: Stamp(stamp),
                     ended_through: Millis(rules.ended_through_ms),
+                    replaced_ms: rules.replaced_lifetime_ms,
                 }),
+                declared: rules.declared_stamp.map(Stamp),
+                only_login_stores: rules.only_login_stores,
             }),
         of_realm: stored.of_realm.map(|rules| OfRealm {
             ttl_max_ms: rules.ttl_max_ms,

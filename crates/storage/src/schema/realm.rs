@@ -99,13 +99,20 @@ pub fn change_deletion_state(before: &Versioned<Realm>, deletion: Option<Deletio
         ..before.value.clone()
     };
     if let (None, Some(deletion)) = (before.value.deletion, deletion) {
-        // Deleting a realm ends its sessions, so that undeleting it does not revive them.
+        // Deleting a realm ends its sessions and codes, so that undeleting it does not revive them.
         let material = [&after.session_seed[..], &deletion.request_time.0.to_be_bytes()].concat();
         let next = blake3::derive_key("holdfast 2027 next session seed", &material);
         after.session_seed.copy_from_slice(&next[..16]);
+        after.code_generation = next_code_generation(before);
     }
     let mutation = change(before, &after);
     (after, mutation)
+}
+
+/// A generation above that of every code of the realm. A plain counter could repeat a value,
+/// because the row lacks its generation if release 0.6.0 was the last to write it.
+pub fn next_code_generation(realm: &Versioned<Realm>) -> u64 {
+    realm.stamp.0.max(realm.value.code_generation + 1)
 }
 
 /// The mutation that ends all sessions of a realm, by replacing its session seed. It also
@@ -132,7 +139,16 @@ pub fn guard(realm: &Versioned<Realm>) -> Guard {
 
 /// The realm with this number.
 pub fn read(view: &dyn View, realm: RealmNumber) -> Result<Option<Versioned<Realm>>, EngineError> {
-    row::get(view, KIND, &key(realm), decode)
+    Ok(row::get(view, KIND, &key(realm), decode)?.map(with_dated_raises))
+}
+
+/// Dates each raise of an absolute timeout that the realm's last write has made.
+fn with_dated_raises(mut realm: Versioned<Realm>) -> Versioned<Realm> {
+    let collections = realm.value.config.collections.values_mut();
+    for raise in collections.filter_map(|rules| rules.session_rules.raise.as_mut()) {
+        raise.take_effect_at(realm.stamp);
+    }
+    realm
 }
 
 /// The realm with this number. Returns `known` if the row has not changed since it was read, and
@@ -143,7 +159,13 @@ pub fn read_if_changed(
     known: Option<&Arc<Versioned<Realm>>>,
 ) -> Result<Option<Arc<Versioned<Realm>>>, EngineError> {
     let known = known.filter(|known| known.value.number == realm);
-    row::reread_if_changed(view, KIND, &key(realm), known, decode)
+    let found = row::reread_if_changed(view, KIND, &key(realm), known, decode)?;
+    Ok(found.map(
+        |found| match known.is_some_and(|known| Arc::ptr_eq(known, &found)) {
+            true => found,
+            false => Arc::new(with_dated_raises(Arc::unwrap_or_clone(found))),
+        },
+    ))
 }
 
 /// All realms, sorted by number.
@@ -152,7 +174,7 @@ pub fn all(view: &dyn View) -> impl Iterator<Item = Result<Versioned<Realm>, Eng
     let end = Bound::Included(key(RealmNumber(u32::MAX)));
     Cursor::new(view, FAMILY, from, end).map(|found| {
         let (key, value) = found?;
-        Ok(row::open(KIND, &key, &value, decode)?)
+        Ok(with_dated_raises(row::open(KIND, &key, &value, decode)?))
     })
 }
 
@@ -188,10 +210,17 @@ pub fn encode(realm: &Realm) -> Bytes {
             default_phone_region: config.default_phone_region.clone(),
             change_retention_ms: Some(config.change_retention_ms),
             change_log_bytes_max: Some(config.change_log_bytes_max),
+            login_events: config.login_events,
+            login_event_retention_ms: Some(config.login_event_retention_ms)
+                .filter(|ms| *ms != unset.login_event_retention_ms),
+            login_event_bytes_max: Some(config.login_event_bytes_max)
+                .filter(|max| *max != unset.login_event_bytes_max),
             displace_unverified: config.displace_unverified,
             search: (config.search != SearchIndexes::default())
                 .then(|| search_indexes_to_proto(&config.search)),
             login_failures_max: config.login_failures_max,
+            second_factor_failures_max: Some(config.second_factor_failures_max)
+                .filter(|max| *max != unset.second_factor_failures_max),
             login_lockout_ms: Some(config.login_lockout_ms).filter(|ms| *ms != unset.login_lockout_ms),
             quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
                 .then(|| quarantines_to_proto(&config.quarantine_by_kind_ms)),
@@ -258,12 +287,22 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             default_phone_region: config.default_phone_region,
             change_retention_ms: config.change_retention_ms.unwrap_or(unset.change_retention_ms),
             change_log_bytes_max: config.change_log_bytes_max.unwrap_or(unset.change_log_bytes_max),
+            login_events: config.login_events,
+            login_event_retention_ms: config
+                .login_event_retention_ms
+                .unwrap_or(unset.login_event_retention_ms),
+            login_event_bytes_max: config
+                .login_event_bytes_max
+                .unwrap_or(unset.login_event_bytes_max),
             search: config
                 .search
                 .map(search_indexes_from_proto)
                 .transpose()?
                 .unwrap_or_default(),
             login_failures_max: config.login_failures_max,
+            second_factor_failures_max: config
+                .second_factor_failures_max
+                .unwrap_or(unset.second_factor_failures_max),
             login_lockout_ms: config.login_lockout_ms.unwrap_or(unset.login_lockout_ms),
             quarantine_by_kind_ms: match config.quarantine_by_kind {
                 Some(stored) => quarantines_from_proto(&stored)?,

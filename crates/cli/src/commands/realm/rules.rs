@@ -20,9 +20,13 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         "default_phone_region": config.default_phone_region,
         "change_retention": seconds_text(config.change_retention),
         "change_log_bytes_max": config.change_log_bytes_max,
+        "login_events": config.login_events,
+        "login_event_retention": seconds_text(config.login_event_retention),
+        "login_event_bytes_max": config.login_event_bytes_max,
         "displace_unverified": config.displace_unverified,
         "search_indexes": config.search_indexes,
         "login_failures_max": config.login_failures_max,
+        "second_factor_failures_max": config.second_factor_failures_max,
         "login_lockout": seconds_text(config.login_lockout),
         "quarantine_by_kind": map_to_json(&config.quarantine_by_kind, |length| seconds_text(Some(*length)).into()),
         "passkey_counter_may_reset": config.passkey_counter_may_reset,
@@ -67,6 +71,12 @@ fn collection_to_json(collection: &v1::Collection) -> Value {
     // releases.
     if let Some(secret) = collection.secret {
         rules["secret"] = secret.into();
+    }
+    if let Some(tokens) = collection.tokens {
+        rules["tokens"] = tokens.into();
+    }
+    if collection.session_events() {
+        rules["session_events"] = true.into();
     }
     if collection.unique_keys() {
         rules["unique_keys"] = true.into();
@@ -182,6 +192,9 @@ pub(crate) fn build_update(differences: &[RuleDifference]) -> Result<(v1::RealmC
             "default_phone_region" => config.default_phone_region = text()?.to_owned(),
             "username_issuer" => config.username_issuer = text()?.to_owned(),
             "change_retention" => config.change_retention = time()?,
+            "login_events" => config.login_events = there.as_bool().ok_or_else(wrong)?,
+            "login_event_retention" => config.login_event_retention = time()?,
+            "login_event_bytes_max" => config.login_event_bytes_max = there.as_u64().ok_or_else(wrong)?,
             "change_log_bytes_max" => {
                 config.change_log_bytes_max = there.as_u64().ok_or_else(wrong)?;
             }
@@ -193,6 +206,7 @@ pub(crate) fn build_update(differences: &[RuleDifference]) -> Result<(v1::RealmC
                 config.search_indexes = fields.ok_or_else(wrong)?;
             }
             "login_failures_max" => config.login_failures_max = number()?,
+            "second_factor_failures_max" => config.second_factor_failures_max = number()?,
             "login_lockout" => config.login_lockout = time()?,
             "quarantine_by_kind" => {
                 for (kind, length) in there.as_object().ok_or_else(wrong)? {
@@ -237,9 +251,13 @@ mod tests {
             default_phone_region: "CH".to_owned(),
             change_retention: time(86_400),
             change_log_bytes_max: 2_097_152,
+            login_events: true,
+            login_event_retention: time(7_200),
+            login_event_bytes_max: 4_194_304,
             displace_unverified: true,
             search_indexes: vec!["email".to_owned()],
             login_failures_max: 10,
+            second_factor_failures_max: 5,
             login_lockout: time(900),
             quarantine_by_kind: [("phone".to_owned(), time(5).unwrap())].into(),
             passkey_counter_may_reset: true,

@@ -46,8 +46,18 @@ pub(super) fn print_realm(
             ),
             ("change_retention", duration_text(config.change_retention)),
             ("change_log_bytes_max", config.change_log_bytes_max.to_string()),
+            ("login_events", config.login_events.to_string()),
+            (
+                "login_event_retention",
+                duration_text(config.login_event_retention),
+            ),
+            ("login_event_bytes_max", config.login_event_bytes_max.to_string()),
             ("displace_unverified", config.displace_unverified.to_string()),
             ("login_failures_max", config.login_failures_max.to_string()),
+            (
+                "second_factor_failures_max",
+                config.second_factor_failures_max.to_string(),
+            ),
             ("login_lockout", duration_text(config.login_lockout)),
             (
                 "passkey_counter_may_reset",

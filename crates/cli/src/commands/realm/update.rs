@@ -52,6 +52,15 @@ pub(crate) struct Update {
     /// Approximate maximum size of the changes kept.
     #[arg(long, value_name = "BYTES")]
     change_log_bytes_max: Option<u64>,
+    /// Whether logins and failed logins are recorded for `watch --logins`.
+    #[arg(long, value_name = "BOOL")]
+    login_events: Option<bool>,
+    /// How long the events of logins and sessions are kept, such as 7d.
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
+    login_event_retention: Option<DurationArg>,
+    /// Approximate maximum size of the events of logins and sessions that are kept.
+    #[arg(long, value_name = "BYTES")]
+    login_event_bytes_max: Option<u64>,
     /// Whether an account that verifies an identifier takes it from an account that has not
     /// verified it.
     #[arg(long, value_name = "BOOL")]
@@ -59,6 +68,9 @@ pub(crate) struct Update {
     /// Restrict an account after this many failed logins in a row. 0: never.
     #[arg(long, value_name = "COUNT")]
     login_failures_max: Option<u32>,
+    /// Restrict an account after this many failed second factors. Default: 10. 0: never.
+    #[arg(long, value_name = "COUNT")]
+    second_factor_failures_max: Option<u32>,
     /// How long the restriction after failed logins lasts, such as 15m.
     #[arg(long, value_name = "TIME", value_parser = parse_duration_arg)]
     login_lockout: Option<DurationArg>,
@@ -211,6 +223,7 @@ fn change_warnings(update: &Update, before: &v1::RealmConfig) -> Vec<String> {
         ),
         ("request-window", update.request_window, ""),
         ("change-retention", update.change_retention, ""),
+        ("login-event-retention", update.login_event_retention, ""),
         ("login-lockout", update.login_lockout, ""),
     ] {
         let Some(DurationArg { value, has_unit }) = time else {
@@ -264,6 +277,11 @@ fn build_update(update: &Update) -> (v1::RealmConfig, Vec<String>) {
             update.change_retention,
         ),
         ("login_lockout", &mut config.login_lockout, update.login_lockout),
+        (
+            "login_event_retention",
+            &mut config.login_event_retention,
+            update.login_event_retention,
+        ),
     ] {
         if let Some(value) = value {
             *field = Some(time::duration(value.value));
@@ -290,6 +308,14 @@ fn build_update(update: &Update) -> (v1::RealmConfig, Vec<String>) {
         config.default_phone_region.clone_from(region);
         path("default_phone_region");
     }
+    if let Some(records) = update.login_events {
+        config.login_events = records;
+        path("login_events");
+    }
+    if let Some(bytes) = update.login_event_bytes_max {
+        config.login_event_bytes_max = bytes;
+        path("login_event_bytes_max");
+    }
     if let Some(bytes) = update.change_log_bytes_max {
         config.change_log_bytes_max = bytes;
         path("change_log_bytes_max");
@@ -305,6 +331,10 @@ fn build_update(update: &Update) -> (v1::RealmConfig, Vec<String>) {
     if let Some(issuer) = &update.username_issuer {
         config.username_issuer.clone_from(issuer);
         path("username_issuer");
+    }
+    if let Some(failures) = update.second_factor_failures_max {
+        config.second_factor_failures_max = failures;
+        path("second_factor_failures_max");
     }
     if let Some(failures) = update.login_failures_max {
         config.login_failures_max = failures;

@@ -26,6 +26,8 @@ pub struct ChangeJson {
     pub identifier_kinds: Vec<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub items: Vec<serde_json::Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login: Option<serde_json::Value>,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub caller: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -60,6 +62,7 @@ impl From<v1::AccountChange> for ChangeJson {
                     |item| json!({ "collection": item.collection, "key": item.key, "deleted": item.deleted }),
                 )
                 .collect(),
+            login: change.login.map(login_to_json),
             caller: change.caller,
             actor: context.actor,
             reason: context.reason,
@@ -69,6 +72,28 @@ impl From<v1::AccountChange> for ChangeJson {
             account: change.account.map(AccountJson::from),
         }
     }
+}
+
+/// The fields of a login event that are set.
+fn login_to_json(login: v1::LoginEvent) -> serde_json::Value {
+    let cause = match login.cause() {
+        v1::SessionEndCause::Unspecified => "",
+        cause => cause.as_str_name().trim_start_matches("SESSION_END_CAUSE_"),
+    };
+    let texts = [
+        ("event_id", login.event_id),
+        ("method", login.method),
+        ("second_factor_waiver", login.second_factor_waiver),
+        ("collection", login.collection),
+        ("session_id", login.session_id),
+        ("kept_session_id", login.kept_session_id),
+        ("cause", cause.to_owned()),
+    ];
+    let mut json: serde_json::Value = texts.into_iter().filter(|(_, text)| !text.is_empty()).collect();
+    if login.second_factor {
+        json["second_factor"] = true.into();
+    }
+    json
 }
 
 /// Extracts the account ID from an account's resource name.

@@ -73,7 +73,8 @@ pub fn change_kind(text: &str) -> Result<v1::ChangeKind, String> {
         format!(
             "unknown kind `{text}`; use created, updated, identifiers-changed, identifier-displaced, \
                  identifier-released, verification-requested, credentials-changed, deletion-requested, \
-                 undeleted, purged, merged, merge-undone or items-changed"
+                 undeleted, purged, merged, merge-undone, items-changed, logged-in, login-failed, \
+                 session-ended or sessions-ended"
         )
     })
 }

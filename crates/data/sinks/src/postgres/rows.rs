@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_client::v1;
 use holdfast_external::{Error, ErrorKind};
-use holdfast_formats::json::AccountJson;
+use holdfast_formats::json::{AccountJson, ChangeJson};
 use serde_json::Value;
 
 /// The accounts that a batch of changes has altered, in their state after the last change.
@@ -14,14 +14,24 @@ pub(super) struct RowChanges {
     pub(super) kept: Option<String>,
     /// Ids of accounts that have no row: they were purged, or are in a state that is not followed.
     pub(super) removed: Vec<String>,
+    /// Login events to add, as a JSON array. `None`: there are none.
+    pub(super) logins: Option<String>,
+    /// Ids of accounts whose login events must go. A merged account is one of them, because it gets
+    /// no change when its survivor is purged.
+    pub(super) erased: Vec<String>,
 }
 
 impl RowChanges {
     /// Computes the rows to write and to delete. Only accounts in `states` have a row. If it is
     /// empty, all accounts that are not purged have one.
     pub(super) fn new(changes: Vec<v1::AccountChange>, states: &[v1::AccountState]) -> Result<Self, Error> {
-        let mut accounts = BTreeMap::new();
+        let internal = |error: serde_json::Error| Error::new(ErrorKind::Internal, error.to_string());
+        let (mut accounts, mut logins) = (BTreeMap::new(), Vec::new());
         for change in changes {
+            if change.login.is_some() {
+                logins.push(serde_json::to_value(ChangeJson::from(change)).map_err(internal)?);
+                continue;
+            }
             // Skip changes to items that belong to the realm itself, which have no account.
             if change.account.is_none() && change.kind() == v1::ChangeKind::ItemsChanged {
                 continue;
@@ -34,21 +44,26 @@ impl RowChanges {
             // counts.
             accounts.insert(account.account_id.clone(), account);
         }
-        let (mut kept, mut removed) = (Vec::new(), Vec::new());
+        let (mut kept, mut removed, mut erased) = (Vec::new(), Vec::new(), Vec::new());
         for (id, account) in accounts {
             let state = account.state();
+            if matches!(state, v1::AccountState::Deleted | v1::AccountState::Merged) {
+                erased.push(id.clone());
+            }
             if state == v1::AccountState::Deleted || !(states.is_empty() || states.contains(&state)) {
                 removed.push(id);
                 continue;
             }
             let account = serde_json::to_value(AccountJson::from(account));
-            let mut account = account.map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))?;
+            let mut account = account.map_err(internal)?;
             replace_nul(&mut account);
             kept.push(account);
         }
         Ok(RowChanges {
             kept: (!kept.is_empty()).then(|| Value::Array(kept).to_string()),
             removed,
+            logins: (!logins.is_empty()).then(|| Value::Array(logins).to_string()),
+            erased,
         })
     }
 }
@@ -107,5 +122,34 @@ mod tests {
         let rows = RowChanges::new(changes, &[Active]).unwrap();
         assert_eq!((rows.kept, rows.removed.len()), (None, 2));
         assert!(RowChanges::new(vec![v1::AccountChange::default()], &[]).is_err());
+    }
+
+    #[test]
+    fn a_login_event_is_a_row_of_its_own_until_its_account_is_erased() {
+        use v1::AccountState::{Deleted, Merged, Suspended};
+        let failed = v1::AccountChange {
+            name: "realms/default/accounts/ada".to_owned(),
+            kind: v1::ChangeKind::LoginFailed.into(),
+            login: Some(v1::LoginEvent {
+                event_id: "7-0".to_owned(),
+                second_factor: true,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let changes = vec![
+            failed,
+            change("ben", 2, Deleted),
+            change("cid", 2, Merged),
+            change("dan", 2, Suspended),
+        ];
+        let rows = RowChanges::new(changes, &[v1::AccountState::Active]).unwrap();
+        let login = json!({ "event_id": "7-0", "second_factor": true });
+        let expected = json!([{ "account_id": "ada", "kind": "LOGIN_FAILED", "login": login }]);
+        assert_eq!(
+            serde_json::from_str::<Value>(&rows.logins.unwrap()).unwrap(),
+            expected
+        );
+        assert_eq!(rows.erased, ["ben", "cid"]);
     }
 }

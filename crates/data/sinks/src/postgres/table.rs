@@ -4,6 +4,7 @@ use holdfast_external::{AttemptError, Error};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Transaction};
 
+use super::logins::LoginTable;
 use super::rows::RowChanges;
 
 /// The table that holds the cursors of all tables of accounts in the same schema.
@@ -35,6 +36,7 @@ pub(super) struct Table {
     key: String,
     /// The table of cursors, quoted.
     cursors: String,
+    pub(super) logins: LoginTable,
 }
 
 /// The result of an attempt to replace the cursor.
@@ -66,6 +68,7 @@ impl Table {
             name: format!("{schema}{}", quote_identifier(key)),
             key: key.to_owned(),
             cursors: format!("{schema}{}", quote_identifier(CURSOR_TABLE)),
+            logins: LoginTable::new(&schema, key),
         })
     }
 
@@ -173,7 +176,7 @@ impl Table {
                 .execute_typed(&delete, &[(&rows.removed, Type::TEXT_ARRAY)])
                 .await?;
         }
-        Ok(())
+        self.logins.write(transaction, rows).await
     }
 
     /// The stored cursor. `None`: there is none for this table. If an earlier process was killed
@@ -241,7 +244,7 @@ impl Table {
 }
 
 /// Name and type of each column of a table. Empty if it does not exist.
-async fn read_columns(
+pub(super) async fn read_columns(
     transaction: &Transaction<'_>,
     table: &str,
 ) -> Result<Vec<(String, String)>, AttemptError> {

@@ -83,6 +83,7 @@ impl Log {
             previous: None,
             other_account: None,
             items: Vec::new(),
+            login: None,
         };
         let entry = |account: usize| Entry {
             index: time.0,

@@ -1,14 +1,14 @@
 //! How a purge, a legal hold and a merge affect items. These change only the accounts' inventories
 //! (item metadata), not the item rows.
 
-use holdfast_markers::planted;
+use holdfast_markers::{planted, reached};
 use holdfast_types::{
     Account, AccountId, AccountState, HELD_ITEMS_COLLECTION, ItemPlace, ItemTransfer, OnMerge,
 };
 
 use super::merge_policy_of;
 use crate::draft::{OpResult, PlanDraft};
-use crate::{RequiredRight, View, kind};
+use crate::{ItemKey, RequiredRight, View, kind};
 
 /// Applies the effects of an account change to the account's items.
 pub(crate) fn update_items_on_account_change<V: View>(
@@ -93,10 +93,21 @@ pub(crate) fn unmerge_items<V: View>(
     begin_item_move(draft, survivor, merged, ItemTransfer::BackTo(merged.clone()))
 }
 
+/// Deletes an account's items in the collection of `key`. Its inventory must be loaded.
+pub(crate) fn empty_collection<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
+    delete_tokens_of_merged_accounts(draft, &key.account, &key.place.collection)?;
+    if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
+        reached!("items.collection-deleted");
+        draft.add_item_event(key, true);
+        draft.note_emptied_collection(key);
+    }
+    Ok(())
+}
+
 /// If the collection `name` may hold tokens, deletes its hidden items from the accounts that were
 /// merged into `survivor`. Otherwise undoing a merge would bring back a session after "log out
 /// everywhere".
-pub(crate) fn delete_tokens_of_merged_accounts<V: View>(
+fn delete_tokens_of_merged_accounts<V: View>(
     draft: &mut PlanDraft<'_, V>,
     survivor: &AccountId,
     name: &str,

@@ -6,11 +6,12 @@ use holdfast_markers::planted;
 use holdfast_markers::sizes::ACCOUNT_LAST_USE_RESOLUTION_MS;
 use holdfast_types::{
     Account, AccountId, Actor, Collection, CollectionCounts, Era, Inventory, Item, ItemPlace, Millis,
-    Rejection, SessionStamp, Usage, UsageOwner,
+    Rejection, SessionId, SessionStamp, Usage, UsageOwner,
 };
 
 use super::{item_bytes, legal_hold_copy, logins};
 use crate::draft::{OpResult, PlanDraft};
+use crate::login_events::SessionEnd;
 use crate::{
     ChangeEvent, ChangeKind, DueAction, DueKey, ExpiryKey, ItemChange, ItemKey, Row, RowKey, SessionDueKey,
     View, kind,
@@ -32,6 +33,10 @@ pub(crate) struct ItemWorkingSet {
     pub(super) expiries: BTreeMap<ExpiryKey, Option<u64>>,
     /// The session deadlines that the plan writes or deletes.
     pub(super) deadlines: BTreeMap<SessionDueKey, Option<()>>,
+    /// The rotated sessions whose rows the plan removes, with the keys of those rows.
+    pub(super) removed_rotated: Vec<(ItemKey, SessionId)>,
+    /// The sessions that the plan has removed, in the collections that ask for events.
+    pub(crate) session_ends: Vec<SessionEnd>,
 }
 
 /// An inventory that the plan has read, with its account and its pending changes.
@@ -116,6 +121,25 @@ impl<V: View> PlanDraft<'_, V> {
             tally => tally.map_or(0, |tally| tally.items),
         };
         (stored.as_ref().map_or(0, count), count(inventory))
+    }
+
+    /// Whether the account had items in this collection before the plan.
+    pub(crate) fn had_items(&self, id: &AccountId, collection: &str) -> bool {
+        let stored = self.working_set.accounts[id].stored.as_ref();
+        stored.is_some_and(|stored| {
+            stored
+                .collections
+                .get(collection)
+                .is_some_and(|tally| tally.items > 0)
+        })
+    }
+
+    /// The sessions that the plan stores.
+    pub(crate) fn written_sessions(&self) -> impl Iterator<Item = (&ItemKey, SessionId)> {
+        let ItemWorkingSet { items, written, .. } = &self.working_set;
+        written
+            .iter()
+            .filter_map(|key| Some((key, items.get(key)?.as_ref()?.session?.id)))
     }
 
     /// Rejects the request with a retryable error while this account's items are being moved.
@@ -236,15 +260,20 @@ impl<V: View> PlanDraft<'_, V> {
             new.session = None;
         }
         self.update_session_deadline(key, old, new.as_mut());
+        self.note_removal_of_rotated_session(key, old, new.as_ref());
+        let rules = realm.config.collections.get(&place.collection);
+        if let Some(old) = old.filter(|_| rules.is_some_and(|rules| rules.session_events)) {
+            self.note_session_write(key, old, new.is_some());
+        }
         let inventory = self.inventory_mut(account);
         let tally = inventory.collections.entry(place.collection.clone()).or_default();
-        let rules = realm.config.collections.get(&place.collection);
         logins::update_login_session_list(tally, rules, &place.key, new.as_ref());
         match old {
             Some(old) if old.revision <= tally.floor => tally.deleted = tally.deleted.saturating_sub(1),
             Some(old) => {
                 tally.items = tally.items.saturating_sub(1);
                 tally.claimed = tally.claimed.saturating_sub(old.is_claimed.into());
+                tally.non_logins = tally.non_logins.saturating_sub(logins::is_non_login(old).into());
             }
             None => {}
         }
@@ -253,6 +282,8 @@ impl<V: View> PlanDraft<'_, V> {
             tally.items += 1;
             tally.stamp = stamp;
             tally.claimed += u64::from(new.is_claimed);
+            tally.non_logins +=
+                u64::from(rules.is_some_and(Collection::tracks_login_sessions) && logins::is_non_login(new));
         }
         if account.is_realm() {
             self.update_expiry_index(place, old, new.as_ref());
@@ -482,6 +513,7 @@ impl<V: View> PlanDraft<'_, V> {
             previous,
             other_account: None,
             items: changes,
+            login: None,
         })
     }
 

@@ -11,7 +11,7 @@ pub enum Fate {
     /// The background cleanup of items deletes the row after the purge. Erasure compaction waits
     /// until that has happened.
     Tidied,
-    /// The row's free text is redacted before erasure compaction.
+    /// The row's free text is redacted before erasure compaction. A login event is deleted then.
     Redacted,
     /// The row contains only a keyed hash, or does not refer to an account. It is deleted when it
     /// expires.

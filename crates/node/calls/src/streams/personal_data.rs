@@ -15,6 +15,7 @@ use futures::Stream;
 use holdfast_accounts::{View as _, find_final_survivor, kind};
 use holdfast_api::methods;
 use holdfast_keys::Keyring;
+use holdfast_machine::EventLog;
 use holdfast_node_base::admission::Permit;
 use holdfast_node_base::budget::Priority;
 use holdfast_node_base::failure::Failure;
@@ -137,6 +138,7 @@ enum PendingPart {
     Account(Box<v1::PersonalAccount>),
     Changes {
         account: AccountId,
+        log: EventLog,
         of_items: bool,
         place: PreviousChangeLocation,
     },
@@ -238,13 +240,20 @@ impl Export {
         let of_items = inventory
             .as_ref()
             .and_then(|row| row.value.newest_event_stamp(row.stamp));
-        for (of_items, newest) in [
-            (false, rows.account_header(id)?.map(|row| row.stamp)),
-            (true, of_items),
+        let newest = rows.account_header(id)?.map(|row| row.stamp);
+        // Login events have no index by account, so their whole log is scanned.
+        let end = PreviousChangeLocation::Before {
+            index: self.index + 1,
+            sequence: 0,
+        };
+        for (log, of_items, place) in [
+            (EventLog::Changes, false, newest.map(PreviousChangeLocation::At)),
+            (EventLog::Changes, true, of_items.map(PreviousChangeLocation::At)),
+            (EventLog::Logins, false, Some(end)),
         ] {
-            let (account, place) = (id.clone(), newest.map(PreviousChangeLocation::At));
             self.parts.extend(place.map(|place| PendingPart::Changes {
-                account,
+                account: id.clone(),
+                log,
                 of_items,
                 place,
             }));
@@ -287,12 +296,14 @@ impl Export {
             }
             Some(PendingPart::Changes {
                 account,
+                log,
                 of_items,
                 place,
             }) => {
-                let place = self.add_changes(&account, of_items, place, &mut answer)?;
+                let place = self.add_changes(&account, (log, of_items), place, &mut answer)?;
                 place.map(|place| PendingPart::Changes {
                     account,
+                    log,
                     of_items,
                     place,
                 })
@@ -310,13 +321,13 @@ impl Export {
     fn add_changes(
         &self,
         id: &AccountId,
-        of_items: bool,
+        (log, of_items): (EventLog, bool),
         mut place: PreviousChangeLocation,
         answer: &mut ExportMessage,
     ) -> Result<Option<PreviousChangeLocation>, EngineError> {
         let (realm, log) = (
             self.rows.realm(),
-            ChangeLog::open(self.rows.stored(), SHARD, self.index)?,
+            ChangeLog::open(self.rows.stored(), SHARD, self.index)?.select(log),
         );
         let account = self.rows.account_header(id)?.map(|row| row.value);
         // Only a few per message, because one change of items may have a hundred long keys.

@@ -20,6 +20,7 @@
 //! purged.
 
 mod feed;
+mod logs;
 mod purged_realm;
 mod subscription;
 
@@ -36,9 +37,8 @@ use holdfast_node_base::budget::Priority;
 use holdfast_node_base::deadline::Deadline;
 use holdfast_node_base::failure::Failure;
 use holdfast_node_shard::reads::fresh_view;
-use holdfast_node_shard::{SHARD, Shard, realms};
+use holdfast_node_shard::{Shard, realms};
 use holdfast_storage::engine::EngineError;
-use holdfast_storage::schema::change::ChangeLog;
 use holdfast_types::{SnapshotDelivery, StreamPosition};
 use holdfast_wire::convert::changes::WatchAccounts;
 use holdfast_wire::convert::reads::Freshness;
@@ -49,8 +49,9 @@ use tonic::Status;
 use tracing::Instrument;
 
 use self::feed::{Feed, FeedState};
+use self::logs::StreamLogs;
 use self::purged_realm::send_purges;
-use self::subscription::{StreamStart, Subscription, cursor_expired};
+use self::subscription::{StreamStart, Subscription};
 use super::outbox::Outbox;
 use super::priority::LagTracker;
 use crate::streams::Streams;
@@ -202,8 +203,8 @@ async fn read_next_changes(
         FeedState::Behind => Ok(Some((feed, false))),
         FeedState::CaughtUp => Ok(Some((feed, true))),
         FeedState::Expired => {
-            let log = ChangeLog::open(&*view, SHARD, applied).map_err(unreadable)?;
-            Err(cursor_expired(&streams.shard, &log))
+            let logs = StreamLogs::open(&*view, applied, &feed.filter).map_err(unreadable)?;
+            Err(logs.expired(&streams.shard, Some(feed.position.index)))
         }
     }
 }

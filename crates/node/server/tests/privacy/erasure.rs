@@ -62,6 +62,34 @@ async fn a_member_that_is_down_keeps_an_erasure_from_being_clean() {
 }
 
 #[tokio::test]
+async fn login_events_are_exported_and_erased_with_their_account() {
+    let world = PrivacyCluster::new(1, true).await;
+    let api = &world.api;
+    api.set_rule(REALM, "loginEvents", true.into()).await;
+    for (name, method) in [(ANN, "zq9_first"), (BOB, "zq9_stays"), (ANN, "zq9_second")] {
+        let failure = json!({ "name": name, "result": "LOGIN_RESULT_FAILURE", "method": method });
+        api.ok("RecordLogin", failure).await;
+    }
+    let request = [json!({ "name": ANN })];
+    let export = api
+        .stream("PrivacyService/ExportPersonalData", &request, usize::MAX)
+        .await
+        .unwrap();
+    let changes = export
+        .iter()
+        .filter_map(|part| part["changes"].as_array())
+        .flatten();
+    let methods = Vec::from_iter(changes.filter_map(|change| change["login"]["method"].as_str()));
+    assert_eq!(methods, ["zq9_second", "zq9_first"]);
+
+    api.erase(ANN).await;
+    api.compact_erasures().await;
+    for (text, nodes) in [("zq9_first", 0), ("zq9_second", 0), ("zq9_stays", 1)] {
+        assert_eq!(world.nodes_storing_text(text).len(), nodes, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn one_pass_comes_by_itself_for_all_erasures_so_far() {
     let mut world = PrivacyCluster::new(1, false).await;
     world.api.rename(ANN, "zq9-ann", "").await;

@@ -41,7 +41,7 @@ pub(super) const REASON_ADVICE: &[(&str, &str)] = &[
     ("INTERNAL", "Report it, with the node's log lines for that trace ID."),
     ("MEMBER_DRAINING", "Choose another member, or [end a drain](../operating.md#stop-a-node-for-maintenance)."),
     ("OTHER_NODE_ANSWERS", "Correct the address, or `node.id` and `cluster.id` of the node that runs there."),
-    ("CURSOR_EXPIRED", "[Begin again with a snapshot](../change-feed.md#how-long-changes-are-kept), and consider keeping changes for longer."),
+    ("CURSOR_EXPIRED", "[Begin again with a snapshot](../change-feed.md#how-long-changes-are-kept), and consider keeping changes for longer. If `log` is `logins`, the cursor still works without `include_logins`."),
     ("CREDENTIAL_NOT_FOUND", "Treat a login as failed. Otherwise list the account's credentials again."),
     ("CREDENTIAL_EXISTS", "Call [ReplaceCredential](credential-service.md#replacecredential). A passkey can also belong to another account of the realm."),
     ("CREDENTIAL_USED", "Refuse the login. Ask for a [new code or signature](../logins.md#replay-protection)."),

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use holdfast_accounts::{ChangeEvent, ChangeKind, is_collection_name, search_field};
+use holdfast_accounts::{
+    ChangeEvent, ChangeKind, LoginDetails, SessionEndCause, is_collection_name, search_field,
+};
 use holdfast_types::{
     Account, AccountId, AccountState, ConsistencyToken, Millis, PreviousChangeLocation, RealmId, Rejection,
 };
@@ -15,7 +17,7 @@ use super::{opaque, time};
 use crate::v1;
 
 /// The fields of an account that a change can name, besides single attributes and collections.
-const CHANGE_FIELDS: [&str; 14] = [
+const CHANGE_FIELDS: [&str; 15] = [
     "attributes",
     "consents",
     "credentials",
@@ -28,6 +30,7 @@ const CHANGE_FIELDS: [&str; 14] = [
     "locale",
     "merged_into",
     "restrictions",
+    "secure_time",
     "sessions",
     "time_zone",
 ];
@@ -85,6 +88,9 @@ pub struct Filter {
     pub states: BTreeSet<AccountState>,
     /// Whether changes of items are included.
     pub items: bool,
+    /// Whether login events are included. The digest leaves this out, so that a consumer can turn
+    /// them on, or give them up after it has missed some, without a new snapshot.
+    pub logins: bool,
 }
 
 impl Filter {
@@ -119,6 +125,12 @@ impl Filter {
     /// learn that an account no longer matches.
     pub fn matches_change(&self, change: &ChangeEvent, state: AccountState) -> bool {
         let alters_state = match change.kind {
+            ChangeKind::LoggedIn
+            | ChangeKind::LoginFailed
+            | ChangeKind::SessionEnded
+            | ChangeKind::SessionsEnded => {
+                return self.logins && (self.kinds.is_empty() || self.kinds.contains(&change.kind));
+            }
             ChangeKind::ItemsChanged if !self.items => return false,
             ChangeKind::ItemsChanged => false,
             ChangeKind::Updated
@@ -158,6 +170,7 @@ pub fn watch_accounts(message: v1::WatchAccountsRequest) -> Result<WatchAccounts
         kinds.contains(&ChangeKind::ItemsChanged) || fields.iter().any(|field| field.starts_with("items"));
     let filter = Filter {
         items: message.include_items || names_items,
+        logins: message.include_logins || kinds.iter().any(|kind| kind.is_login_event()),
         kinds,
         fields,
         states: match &message.states[..] {
@@ -234,10 +247,15 @@ fn read_kinds(check: &mut Check, kinds: &[i32]) -> BTreeSet<ChangeKind> {
             Ok(v1::ChangeKind::Merged) => ChangeKind::Merged,
             Ok(v1::ChangeKind::MergeUndone) => ChangeKind::MergeUndone,
             Ok(v1::ChangeKind::ItemsChanged) => ChangeKind::ItemsChanged,
+            Ok(v1::ChangeKind::LoggedIn) => ChangeKind::LoggedIn,
+            Ok(v1::ChangeKind::LoginFailed) => ChangeKind::LoginFailed,
+            Ok(v1::ChangeKind::SessionEnded) => ChangeKind::SessionEnded,
+            Ok(v1::ChangeKind::SessionsEnded) => ChangeKind::SessionsEnded,
             Ok(v1::ChangeKind::Unspecified | v1::ChangeKind::Snapshot) | Err(_) => {
                 let rule = "must be CREATED, UPDATED, IDENTIFIERS_CHANGED, IDENTIFIER_DISPLACED, \
                             IDENTIFIER_RELEASED, VERIFICATION_REQUESTED, CREDENTIALS_CHANGED, \
-                            DELETION_REQUESTED, UNDELETED, PURGED, MERGED, MERGE_UNDONE or ITEMS_CHANGED";
+                            DELETION_REQUESTED, UNDELETED, PURGED, MERGED, MERGE_UNDONE, ITEMS_CHANGED, \
+                            LOGGED_IN, LOGIN_FAILED, SESSION_ENDED or SESSIONS_ENDED";
                 check.wrong(format!("kinds[{at}]"), rule);
                 continue;
             }
@@ -328,6 +346,7 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
     let kinds = change.identifier_kinds.into_iter();
     v1::AccountChange {
         secrets: None,
+        login: change.login.map(|details| login_to_message(*details)),
         import_id: change.actor.import.map_or_else(String::new, |id| id.to_string()),
         name: account_name(realm, &change.account),
         revision: change.revision,
@@ -364,6 +383,36 @@ pub fn to_message(realm: &RealmId, time: Millis, change: ChangeEvent) -> v1::Acc
     }
 }
 
+/// Converts the details of a login event. The caller adds `event_id`.
+fn login_to_message(details: LoginDetails) -> v1::LoginEvent {
+    use v1::SessionEndCause as Cause;
+    let cause = details.cause.map_or(Cause::Unspecified, |cause| match cause {
+        SessionEndCause::Logout => Cause::Logout,
+        SessionEndCause::Request => Cause::Request,
+        SessionEndCause::Expiry => Cause::Expiry,
+        SessionEndCause::Eviction => Cause::Eviction,
+        SessionEndCause::TokenReuse => Cause::TokenReuse,
+        SessionEndCause::Replacement => Cause::Replacement,
+        SessionEndCause::Restriction => Cause::Restriction,
+        SessionEndCause::CredentialChange => Cause::CredentialChange,
+        SessionEndCause::IdentifierChange => Cause::IdentifierChange,
+        SessionEndCause::Takeover => Cause::Takeover,
+        SessionEndCause::Deletion => Cause::Deletion,
+        SessionEndCause::Merge => Cause::Merge,
+        SessionEndCause::Restore => Cause::Restore,
+    });
+    v1::LoginEvent {
+        event_id: String::new(),
+        method: details.method,
+        second_factor: details.is_second_factor,
+        second_factor_waiver: details.waiver,
+        collection: details.collection,
+        session_id: details.session.map_or_else(String::new, |id| id.to_string()),
+        kept_session_id: details.kept_session.map_or_else(String::new, |id| id.to_string()),
+        cause: cause.into(),
+    }
+}
+
 /// Converts an account to a snapshot entry, without the account's data.
 pub fn snapshot_to_message(realm: &RealmId, account: &Account) -> v1::AccountChange {
     v1::AccountChange {
@@ -390,5 +439,9 @@ fn kind_to_message(kind: ChangeKind) -> v1::ChangeKind {
         ChangeKind::Merged => v1::ChangeKind::Merged,
         ChangeKind::MergeUndone => v1::ChangeKind::MergeUndone,
         ChangeKind::ItemsChanged => v1::ChangeKind::ItemsChanged,
+        ChangeKind::LoggedIn => v1::ChangeKind::LoggedIn,
+        ChangeKind::LoginFailed => v1::ChangeKind::LoginFailed,
+        ChangeKind::SessionEnded => v1::ChangeKind::SessionEnded,
+        ChangeKind::SessionsEnded => v1::ChangeKind::SessionsEnded,
     }
 }

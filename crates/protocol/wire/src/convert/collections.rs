@@ -62,13 +62,15 @@ fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> 
         secret: message.secret,
         unique_keys: message.unique_keys(),
         sessions: message.sessions(),
+        tokens: message.tokens,
+        session_events: message.session_events(),
         session_rules: SessionRules {
             lifetime_max_ms: message
                 .ttl_max
                 .filter(|ttl| of_realm.is_none() && *ttl != prost_types::Duration::default())
                 .and_then(|ttl| read_ttl_ms(check, &format!("{field}.ttl_max"), ttl)),
             evicts: message.evict_oldest(),
-            raise: None,
+            ..SessionRules::default()
         },
         on_merge: match v1::OnMerge::try_from(message.on_merge) {
             Ok(v1::OnMerge::Unspecified | v1::OnMerge::Move) => OnMerge::Move,
@@ -87,6 +89,8 @@ fn read_collection(check: &mut Check, field: &str, message: &v1::Collection) -> 
 pub(super) fn fill_unset_rules(rules: &mut Collection, said: &v1::Collection, old: Option<&Collection>) {
     if let Some(old) = old {
         rules.sessions = said.sessions.unwrap_or(old.sessions);
+        rules.tokens = said.tokens.or(old.tokens);
+        rules.session_events = said.session_events.unwrap_or(old.session_events);
         rules.session_rules.evicts = said.evict_oldest.unwrap_or(old.session_rules.evicts);
         if said.ttl_max.is_none() {
             rules.session_rules.lifetime_max_ms = old.session_rules.lifetime_max_ms;
@@ -102,6 +106,7 @@ pub(super) fn fill_unset_rules(rules: &mut Collection, said: &v1::Collection, ol
     if rules.sessions {
         rules.unique_keys = said.unique_keys.unwrap_or(true);
         rules.secret = said.secret.or(Some(true));
+        rules.session_rules.only_login_stores = said.write_roles.is_empty();
         if said.on_merge() == v1::OnMerge::Unspecified {
             rules.on_merge = OnMerge::Delete;
         }
@@ -153,7 +158,11 @@ pub fn to_message(collection: &Collection) -> v1::Collection {
     };
     v1::Collection {
         read_roles: roles_to_message(&collection.read_roles),
-        write_roles: roles_to_message(&collection.write_roles),
+        // Naming the default roles would grant them more, once a caller writes these rules back.
+        write_roles: match collection.session_rules.only_login_stores {
+            true => Vec::new(),
+            false => roles_to_message(&collection.write_roles),
+        },
         callers: collection.callers.iter().cloned().collect(),
         value_bytes_max: collection.value_bytes_max,
         items_max: collection.items_max,
@@ -162,6 +171,8 @@ pub fn to_message(collection: &Collection) -> v1::Collection {
         secret: collection.secret,
         unique_keys: collection.unique_keys.then_some(true),
         sessions: collection.sessions.then_some(true),
+        tokens: collection.tokens,
+        session_events: collection.session_events.then_some(true),
         evict_oldest: collection.session_rules.evicts.then_some(true),
         owner: collection
             .of_realm

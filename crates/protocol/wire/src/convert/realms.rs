@@ -24,6 +24,8 @@ const UPDATE_MASK_PATHS: &str = "config.quarantine, config.deletion_grace, confi
      config.max_record_bytes, config.unverified, config.email_local_part_case_insensitive, \
      config.default_phone_region, config.change_retention, config.change_log_bytes_max, \
      config.displace_unverified, config.search_indexes, config.login_failures_max, config.login_lockout, \
+     config.second_factor_failures_max, config.login_events, config.login_event_retention, \
+     config.login_event_bytes_max, \
      config.quarantine_by_kind, config.passkey_counter_may_reset, config.collections, config.share, \
      config.caller_shares, config.purposes, config.retention, config.username_issuer";
 
@@ -69,9 +71,13 @@ pub fn to_message(realm: &Realm) -> v1::Realm {
             default_phone_region: config.default_phone_region.clone(),
             change_retention: Some(time::duration_ms(config.change_retention_ms)),
             change_log_bytes_max: config.change_log_bytes_max,
+            login_events: config.login_events,
+            login_event_retention: Some(time::duration_ms(config.login_event_retention_ms)),
+            login_event_bytes_max: config.login_event_bytes_max,
             displace_unverified: config.displace_unverified,
             search_indexes: config.search.fields.iter().map(ToString::to_string).collect(),
             login_failures_max: config.login_failures_max,
+            second_factor_failures_max: config.second_factor_failures_max,
             login_lockout: Some(time::duration_ms(config.login_lockout_ms)),
             quarantine_by_kind: config
                 .quarantine_by_kind_ms
@@ -153,9 +159,13 @@ enum RuleUpdate {
     DefaultPhoneRegion(String),
     ChangeRetentionMs(u64),
     ChangeLogBytesMax(u64),
+    LoginEvents(bool),
+    LoginEventRetentionMs(u64),
+    LoginEventBytesMax(u64),
     DisplaceUnverified(bool),
     SearchIndexes(BTreeSet<SearchField>),
     LoginFailuresMax(u32),
+    SecondFactorFailuresMax(u32),
     LoginLockoutMs(u64),
     QuarantineByKindMs(BTreeMap<IdentifierKind, u64>),
     PasskeyCounterMayReset(bool),
@@ -205,9 +215,13 @@ impl RuleUpdates {
                 RuleUpdate::DefaultPhoneRegion(region) => config.default_phone_region = region,
                 RuleUpdate::ChangeRetentionMs(ms) => config.change_retention_ms = ms,
                 RuleUpdate::ChangeLogBytesMax(bytes) => config.change_log_bytes_max = bytes,
+                RuleUpdate::LoginEvents(yes) => config.login_events = yes,
+                RuleUpdate::LoginEventRetentionMs(ms) => config.login_event_retention_ms = ms,
+                RuleUpdate::LoginEventBytesMax(bytes) => config.login_event_bytes_max = bytes,
                 RuleUpdate::DisplaceUnverified(yes) => config.displace_unverified = yes,
                 RuleUpdate::SearchIndexes(fields) => config.search.declare(fields),
                 RuleUpdate::LoginFailuresMax(failures) => config.login_failures_max = failures,
+                RuleUpdate::SecondFactorFailuresMax(failures) => config.second_factor_failures_max = failures,
                 RuleUpdate::LoginLockoutMs(ms) => config.login_lockout_ms = ms,
                 RuleUpdate::QuarantineByKindMs(lengths) => config.quarantine_by_kind_ms = lengths,
                 RuleUpdate::PasskeyCounterMayReset(yes) => config.passkey_counter_may_reset = yes,
@@ -308,20 +322,23 @@ fn read_rule(
             ok.then_some(RuleUpdate::DefaultPhoneRegion(region))
         }
         "config.change_retention" => {
-            let retention = config.change_retention;
-            read_bounded_ms(check, &field, retention, HOUR_MS, 3_650 * DAY_MS)
-                .map(RuleUpdate::ChangeRetentionMs)
+            read_log_retention_ms(check, &field, config.change_retention).map(RuleUpdate::ChangeRetentionMs)
         }
         "config.change_log_bytes_max" => {
-            let ok = config.change_log_bytes_max >= 1_048_576;
-            if !ok {
-                check.wrong(&field, "must be at least 1,048,576");
-            }
-            ok.then_some(RuleUpdate::ChangeLogBytesMax(config.change_log_bytes_max))
+            read_log_bytes(check, &field, config.change_log_bytes_max).map(RuleUpdate::ChangeLogBytesMax)
+        }
+        "config.login_events" => Some(RuleUpdate::LoginEvents(config.login_events)),
+        "config.login_event_retention" => read_log_retention_ms(check, &field, config.login_event_retention)
+            .map(RuleUpdate::LoginEventRetentionMs),
+        "config.login_event_bytes_max" => {
+            read_log_bytes(check, &field, config.login_event_bytes_max).map(RuleUpdate::LoginEventBytesMax)
         }
         "config.displace_unverified" => Some(RuleUpdate::DisplaceUnverified(config.displace_unverified)),
         "config.search_indexes" => Some(read_search_indexes(check, &field, &config.search_indexes)),
         "config.login_failures_max" => Some(RuleUpdate::LoginFailuresMax(config.login_failures_max)),
+        "config.second_factor_failures_max" => Some(RuleUpdate::SecondFactorFailuresMax(
+            config.second_factor_failures_max,
+        )),
         "config.login_lockout" => read_bounded_ms(check, &field, config.login_lockout, 1_000, 365 * DAY_MS)
             .map(RuleUpdate::LoginLockoutMs),
         "config.quarantine_by_kind" => Some(read_quarantine_durations(
@@ -395,6 +412,18 @@ fn read_quarantine_durations(
         ))
     });
     RuleUpdate::QuarantineByKindMs(read.collect())
+}
+
+fn read_log_retention_ms(check: &mut Check, field: &str, time: Option<prost_types::Duration>) -> Option<u64> {
+    read_bounded_ms(check, field, time, HOUR_MS, 3_650 * DAY_MS)
+}
+
+fn read_log_bytes(check: &mut Check, field: &str, bytes: u64) -> Option<u64> {
+    let ok = bytes >= 1_048_576;
+    if !ok {
+        check.wrong(field, "must be at least 1,048,576");
+    }
+    ok.then_some(bytes)
 }
 
 fn read_search_indexes(check: &mut Check, field: &str, names: &[String]) -> RuleUpdate {

@@ -4,10 +4,10 @@
 use std::ops::{Bound, Range};
 
 use holdfast_accounts::ChangeKind;
-use holdfast_machine::{State, envelope, layout};
+use holdfast_machine::{EventLog, State, envelope, layout};
 use holdfast_types::{AccountId, Family, Millis, PreviousChangeLocation, RealmNumber, ShardId, Stamp};
 
-use super::{ChangeRow, FAMILY, changes_from, read_row};
+use super::{ChangeRow, FAMILY, events_from, read_row};
 use crate::engine::{Direction, EngineError, Row, View};
 use crate::schema::{Damaged, bootstrap};
 
@@ -16,9 +16,10 @@ const SIZE_ESTIMATE_RANGES: u64 = 64;
 /// Minimum number of rows that are read to estimate the size of a range of the change log.
 const SIZE_SAMPLE_ROWS_MIN: usize = 16;
 
-/// A shard's change log in one view.
+/// A shard's change log in one view, or its log of login events.
 pub struct ChangeLog<'v> {
     view: &'v dyn View,
+    which: EventLog,
     /// The shard's state in this view, with its log clock and the oldest retained change index.
     pub state: State,
     /// Log index of the last entry that the view includes.
@@ -57,17 +58,36 @@ impl<'v> ChangeLog<'v> {
             }
             None => State::new(shard),
         };
-        Ok(ChangeLog { view, state, applied })
+        Ok(ChangeLog {
+            view,
+            which: EventLog::Changes,
+            state,
+            applied,
+        })
+    }
+
+    /// The given log in the same view. Its methods then speak of that log's events.
+    pub fn select(&self, which: EventLog) -> Self {
+        ChangeLog {
+            view: self.view,
+            which,
+            state: self.state.clone(),
+            applied: self.applied,
+        }
     }
 
     /// The range of Raft log indexes whose changes are still retained.
     pub fn kept(&self) -> Range<u64> {
-        self.state.change_floor..self.applied + 1
+        let floor = match self.which {
+            EventLog::Changes => self.state.change_floor,
+            EventLog::Logins => self.state.login_floor,
+        };
+        floor..self.applied + 1
     }
 
     /// The earliest time since which all changes are retained.
     pub fn retained_since(&self) -> Result<Millis, EngineError> {
-        let floor = self.state.change_floor;
+        let floor = self.kept().start;
         if floor == 0 {
             return Ok(Millis(0));
         }
@@ -87,7 +107,7 @@ impl<'v> ChangeLog<'v> {
         index: u64,
         sequence: u32,
     ) -> impl Iterator<Item = Result<ChangeRow, EngineError>> + Send + use<'v> {
-        changes_from(self.view, self.state.shard, index, sequence)
+        events_from(self.view, self.which, self.state.shard, index, sequence)
     }
 
     /// The latest stamp (hybrid logical timestamp) that precedes all changes at or after this
@@ -221,8 +241,8 @@ impl<'v> ChangeLog<'v> {
             }
             PreviousChangeLocation::Before { index, sequence } => {
                 let shard = self.state.shard;
-                let from = layout::change_key(shard, self.kept().start, 0);
-                let to = layout::change_key(shard, index, sequence);
+                let from = self.which.key(shard, self.kept().start, 0);
+                let to = self.which.key(shard, index, sequence);
                 let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
                 let rows = self.view.scan(FAMILY, from, to, Direction::Backward);
                 let mut last = None;
@@ -247,8 +267,8 @@ impl<'v> ChangeLog<'v> {
         indexes: Range<u64>,
         direction: Direction,
     ) -> impl Iterator<Item = Result<Row, EngineError>> + Send + use<'v> {
-        let from = layout::change_key(self.state.shard, indexes.start, 0);
-        let to = layout::change_key(self.state.shard, indexes.end, 0);
+        let from = self.which.key(self.state.shard, indexes.start, 0);
+        let to = self.which.key(self.state.shard, indexes.end, 0);
         let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
         self.view.scan(FAMILY, from, to, direction)
     }
@@ -261,7 +281,7 @@ fn position_of_row(row: Result<Row, EngineError>) -> Result<Place, EngineError> 
 fn decode_position((key, value): &Row) -> Result<Place, Damaged> {
     let damaged = |what: String| Damaged::new(FAMILY, what);
     let (_, index, sequence) =
-        layout::decode_change_key(key).ok_or_else(|| damaged("its key has the wrong format".into()))?;
+        layout::decode_event_key(key).ok_or_else(|| damaged("its key has the wrong format".into()))?;
     let envelope = envelope::decode(value).map_err(|error| damaged(error.to_string()))?;
     Ok(Place {
         index,
@@ -274,6 +294,8 @@ fn found_change_with_previous(row: ChangeRow) -> Found {
     let event = &row.event.value;
     let older = match event.previous {
         Some(stamp) => Some(PreviousChangeLocation::At(stamp)),
+        // Login events are not linked, because a login would then have to write one more row.
+        None if event.login.is_some() => Some(previous_change(&row)),
         None if event.revision <= 1 || event.kind == ChangeKind::ItemsChanged => None,
         None => Some(previous_change(&row)),
     };
@@ -333,6 +355,7 @@ mod tests {
                 other_account: None,
                 caller: None,
                 items: Vec::new(),
+                login: None,
             };
             let value = envelope::encode(0, Stamp(*stamp), &encode(REALM, &event));
             let key = layout::change_key(SHARD, stamp / 10, (stamp % 10) as u32);

@@ -2,19 +2,22 @@
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
-    AccountId, AccountState, Collection, IdleTimeout, Item, ItemObstacle, ItemPlace, ItemValue, Millis,
-    Refusal, Rejection, Session, SessionId, SessionRules, SessionStamp,
+    AccountId, AccountState, Collection, Feature, IdleTimeout, Item, ItemObstacle, ItemPlace, ItemValue,
+    Millis, Refusal, Rejection, Session, SessionId, SessionStamp,
 };
 
 use super::steps::{self, TransactionProgress};
 use crate::draft::{OpResult, PlanDraft};
-use crate::{Expiry, ItemAction, ItemKey, ItemStep, RequiredRight, SessionAction, StepPath, View};
+use crate::operation::second_factor;
+use crate::{
+    Expiry, ItemAction, ItemKey, ItemStep, RequiredRight, SessionAction, SessionEndCause, StepPath, View,
+};
 
-/// The live sessions that a transaction has deleted so far, by account and collection. For each of
+/// The live sessions that a transaction has deleted so far, with their former keys. For each of
 /// them, the transaction may create one replacement session without presenting the account's
 /// session stamp.
 #[derive(Default)]
-pub(super) struct RemovedSessions(Vec<((AccountId, String), Option<Session>)>);
+pub(super) struct RemovedSessions(Vec<(ItemKey, Option<Session>)>);
 
 /// Refuses a step that would create a session without authorisation or without an expiry. Returns
 /// the session that the step writes.
@@ -28,12 +31,13 @@ pub(super) fn authorize_session_write<V: View>(
         return Ok(None);
     }
     let refuse = |obstacle| Err(Refusal::Item { index, obstacle }.into());
-    let group = || (key.account.clone(), key.place.collection.clone());
-    let removed = &mut progress.removed_sessions.0;
     let (stamp, expiry) = match &step.action {
         ItemAction::Keep | ItemAction::Clear | ItemAction::Session(_) => return Ok(None),
         ItemAction::Delete | ItemAction::Take => {
-            removed.extend(draft.live_item(key)?.map(|item| (group(), item.session)));
+            progress
+                .removed_sessions
+                .0
+                .extend(draft.live_item(key)?.map(|item| (key.clone(), item.session)));
             return Ok(None);
         }
         ItemAction::Update { expiry, .. } if *expiry != Expiry::Never => {
@@ -57,8 +61,9 @@ pub(super) fn authorize_session_write<V: View>(
     // the token. Overwriting a session needs it too, if the request has a session stamp and the
     // collection has session rules. Such a write resets the start time, which bypasses the absolute
     // timeout and the eviction order.
-    let has_limits = || collection_rules(draft, &key.place).session_rules != SessionRules::default();
-    if old.is_none() || (stamp.is_some() && has_limits()) {
+    let rules = &collection_rules(draft, &key.place).session_rules;
+    let has_limits = rules.lifetime_max_ms.is_some() || rules.evicts || rules.raise.is_some();
+    if old.is_none() || (stamp.is_some() && has_limits) {
         draft.add_required_right(RequiredRight::LetIn);
     }
     let session = if let Some(stamp) = stamp {
@@ -73,6 +78,10 @@ pub(super) fn authorize_session_write<V: View>(
             reached!("sessions.stamp-outdated");
             return refuse(ItemObstacle::StampOutdated);
         }
+        // A login has checked its factors itself.
+        if step.path != StepPath::Session && matches!(step.action, ItemAction::Put { waiver: None, .. }) {
+            second_factor::require_none(draft, &key.account)?;
+        }
         let is_login =
             step.path == StepPath::Session || matches!(step.action, ItemAction::Put { is_login: true, .. });
         progress.logins.extend(is_login.then(|| key.clone()));
@@ -86,13 +95,28 @@ pub(super) fn authorize_session_write<V: View>(
     } else if planted!("unstamped-put-makes-a-session") {
         Some(new_session(draft, key, false))
     } else {
-        let Some(at) = removed.iter().position(|(one, _)| *one == group()) else {
-            return refuse(ItemObstacle::StampMissing);
-        };
-        reached!("sessions.rotated");
-        removed.remove(at).1
+        replace_removed_session(draft, (index, key), &mut progress.removed_sessions)?
     };
     Ok(session.map(|session| with_expiry(session, expiry)))
+}
+
+/// Gives the key `to` to a session that the transaction has deleted from the same collection.
+fn replace_removed_session<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    (index, to): (u32, &ItemKey),
+    RemovedSessions(removed): &mut RemovedSessions,
+) -> OpResult<Option<Session>, V> {
+    let is_sibling = |one: &ItemKey| one.account == to.account && one.place.collection == to.place.collection;
+    let Some(at) = removed.iter().position(|(one, _)| is_sibling(one)) else {
+        let obstacle = ItemObstacle::StampMissing;
+        return Err(Refusal::Item { index, obstacle }.into());
+    };
+    reached!("sessions.rotated");
+    let (from, mut session) = removed.remove(at);
+    if let Some(session) = &mut session {
+        draft.record_rotation(session, (&from, &to.place.key), None)?;
+    }
+    Ok(session)
 }
 
 /// A session that begins now.
@@ -103,6 +127,7 @@ fn new_session<V: View>(draft: &PlanDraft<'_, V>, key: &ItemKey, is_login: bool)
         start: draft.ctx.doubt.era.at(draft.ctx.now),
         idle: IdleTimeout::OfCollection,
         is_login,
+        is_rotated: false,
         due: None,
     }
 }
@@ -142,16 +167,16 @@ pub(super) fn run_session_action<V: View>(
 ) -> OpResult<(), V> {
     let refused = |obstacle| Refusal::Item { index, obstacle };
     let new = match action {
-        SessionAction::End {
-            id,
-            key: found,
-            revision,
-        } => {
-            let place = found
-                .as_ref()
-                .map(|found| ItemPlace::new(&key.place.collection, found));
-            progress.done.number = end_session(draft, &key.account, *id, place, *revision)?.into();
+        SessionAction::End { id, key: found } => {
+            if let Some((id, found)) = id.zip(found.as_ref()) {
+                progress.done.number = end_session(draft, &with_key(key, found), id)?.into();
+            }
             return Ok(());
+        }
+        SessionAction::Trim { keys, evict_through } => {
+            return keys
+                .iter()
+                .try_for_each(|one| draft.trim_session(&with_key(key, one), evict_through.as_ref()));
         }
         SessionAction::Slide(time) => {
             let old = draft.live_item(key)?.ok_or(refused(ItemObstacle::Absent))?;
@@ -167,19 +192,52 @@ pub(super) fn run_session_action<V: View>(
             }
             new
         }
-        SessionAction::Rotate { key: new_key, value } => {
-            let to = ItemKey::new(&key.account, &ItemPlace::new(&key.place.collection, new_key));
-            let old = draft.live_item(key)?.ok_or(refused(ItemObstacle::Absent))?;
+        SessionAction::Rotate {
+            key: new_key,
+            first_key,
+            value,
+        } => {
+            let (to, first_key) = (with_key(key, new_key), first_key.as_deref());
+            let Some(mut old) = draft.live_item(key)? else {
+                let current = draft.session_of_reused_key(key, first_key)?;
+                let current = current.ok_or(refused(ItemObstacle::Absent))?;
+                reached!("sessions.token-reused");
+                progress.refusal = Some(Refusal::SessionTokenReused);
+                return draft.end_session(&current, SessionEndCause::TokenReuse);
+            };
             if draft.item_unless_surely_expired(&to)?.is_some()
                 || draft.unique_key_owner(&to.place)?.is_some()
             {
                 return Err(refused(ItemObstacle::KeyUnavailable).into());
+            }
+            if let Some(session) = &mut old.session {
+                draft.record_rotation(session, (key, new_key), first_key)?;
             }
             rotate_session_key(draft, [key, &to], old, value.as_ref())?
         }
     };
     progress.done.expire_time = effective_expiry(draft, &key.place, new.session, new.expire_time);
     Ok(())
+}
+
+/// Another key in the same account and collection.
+fn with_key(item: &ItemKey, key: &str) -> ItemKey {
+    ItemKey::new(&item.account, &ItemPlace::new(&item.place.collection, key))
+}
+
+/// The account whose session must end because `step` rotates a key that the session has left.
+pub(super) fn owner_of_reused_key<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    step: &ItemStep,
+) -> OpResult<Option<AccountId>, V> {
+    let ItemAction::Session(SessionAction::Rotate { first_key, .. }) = &step.action else {
+        return Ok(None);
+    };
+    let Some(owner) = draft.owner_of_family(&step.place, first_key.as_deref())? else {
+        return Ok(None);
+    };
+    let current = draft.session_of_reused_key(&ItemKey::new(&owner, &step.place), first_key.as_deref())?;
+    Ok(current.map(|key| key.account))
 }
 
 /// Extends a session that was used at `time`. Its times never move backwards, so extensions are
@@ -227,35 +285,22 @@ fn rotate_session_key<V: View>(
     Ok(new)
 }
 
-/// Ends the session `id`, and returns whether it was live. An earlier scan found the session at
-/// `place`, when the account's inventory was at `revision`.
-fn end_session<V: View>(
-    draft: &mut PlanDraft<'_, V>,
-    account: &AccountId,
-    id: Option<SessionId>,
-    place: Option<ItemPlace>,
-    revision: u64,
-) -> OpResult<bool, V> {
-    let Some(id) = id else { return Ok(false) };
-    if let Some(key) = place.map(|place| ItemKey::new(account, &place))
-        && draft
-            .item_row_even_if_expired(&key)?
-            .and_then(|item| item.session)
-            .is_some_and(|session| session.id == id)
-    {
-        // A logout must also delete a session that looks expired, because the log clock may be
-        // ahead and be set back later.
-        let is_live = draft.item_unless_surely_expired(&key)?.is_some();
-        if is_live {
-            draft.set_item(&key, None)?;
-        }
-        return Ok(is_live);
-    }
-    // The session is not at the scanned key. If the items have changed since the scan, it may have
-    // got a new key, so the scan must be repeated.
-    if draft.inventory(account).revision != revision + 1 && !planted!("rotation-escapes-an-end") {
+/// Ends the session `id`, and returns whether it was live. An earlier scan found it at `scanned`.
+fn end_session<V: View>(draft: &mut PlanDraft<'_, V>, scanned: &ItemKey, id: SessionId) -> OpResult<bool, V> {
+    let mut key = scanned.clone();
+    if !draft.is_row_of_session(&key, id)? && !planted!("rotation-escapes-an-end") {
         reached!("sessions.scan-outdated");
-        return Err(Rejection::ScanOutdated.into());
+        // Until the upgrade is final, rotations leave no trail, so the scan must be repeated.
+        if !draft.has_feature(Feature::TokenReuse) {
+            return Err(Rejection::ScanOutdated.into());
+        }
+        key = draft.key_after_rotations(scanned, id)?.unwrap_or(key);
     }
-    Ok(false)
+    // A logout must also delete a session that looks expired, because the log clock may be ahead
+    // and be set back later.
+    let is_live = draft.is_row_of_session(&key, id)? && draft.item_unless_surely_expired(&key)?.is_some();
+    if is_live {
+        draft.end_session(&key, SessionEndCause::Request)?;
+    }
+    Ok(is_live)
 }

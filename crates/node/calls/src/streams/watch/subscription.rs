@@ -15,9 +15,9 @@ use holdfast_types::{
 use holdfast_wire::convert::changes::{
     CONSISTENCY_TOKEN_FIELD_NAME, CURSOR_FIELD, Filter, Start, WatchAccounts,
 };
-use holdfast_wire::status::{Problem, Reason};
 
 use super::feed::Feed;
+use super::logs::StreamLogs;
 use crate::streams::secrets::SecretReader;
 
 /// What a stream sends first.
@@ -84,7 +84,7 @@ impl Subscription {
             return Ok((StreamStart::Ending(position), subscription));
         };
         let mut feed = Box::new(Feed {
-            position: first_position(shard, fresh, &realm.value, watch.start)?,
+            position: first_position(shard, fresh, &realm.value, &watch.filter, watch.start)?,
             secrets: watch
                 .include_secrets
                 .then(|| SecretReader::open(shard, &realm, &call.caller))
@@ -131,10 +131,11 @@ fn first_position(
     shard: &Shard,
     fresh: &FreshView,
     realm: &Realm,
+    filter: &Filter,
     start: Start,
 ) -> Result<StreamPosition, Failure> {
     let unreadable = |error: EngineError| shard.stop_on_unreadable_row(&error);
-    let log = ChangeLog::open(&*fresh.view, SHARD, fresh.index).map_err(unreadable)?;
+    let logs = StreamLogs::open(&*fresh.view, fresh.index, filter).map_err(unreadable)?;
     let with = |index: u64, accounts| StreamPosition {
         index,
         sequence: 0,
@@ -145,13 +146,13 @@ fn first_position(
         Start::Now => with(next, SnapshotDelivery::All),
         Start::Snapshot => with(next, SnapshotDelivery::Through(None)),
         Start::Time(time) => {
-            if time < log.retained_since().map_err(unreadable)? {
-                return Err(cursor_expired(shard, &log));
+            if time < logs.retained_since().map_err(unreadable)? {
+                return Err(logs.expired(shard, None));
             }
             let first = shard
                 .read_applied(holdfast_storage::schema::clock::corrections)?
                 .stamp_at(time);
-            match log.first_change_since_stamp(first).map_err(unreadable)? {
+            match logs.first_since(first).map_err(unreadable)? {
                 Some(place) => StreamPosition {
                     sequence: place.sequence,
                     ..with(place.index, SnapshotDelivery::All)
@@ -170,8 +171,8 @@ fn first_position(
         }
         Start::Cursor(cursor) => cursor.position,
     };
-    if position.index < log.kept().start {
-        return Err(cursor_expired(shard, &log));
+    if logs.have_lost(position.index) {
+        return Err(logs.expired(shard, Some(position.index)));
     }
     Ok(position)
 }
@@ -187,16 +188,4 @@ fn check_position_origin(field: &str, belongs: bool, reached: bool) -> Result<()
         return Ok(());
     };
     Err(Rejection::Invalid(vec![FieldViolation::new(field, wrong)]))
-}
-
-/// The failure of a stream whose next changes may have been deleted.
-pub(super) fn cursor_expired(shard: &Shard, log: &ChangeLog<'_>) -> Failure {
-    let oldest = match log.retained_since() {
-        Ok(oldest) => oldest,
-        Err(error) => return shard.stop_on_unreadable_row(&error),
-    };
-    let why = "the next changes of this stream are no longer kept; begin a new one with a snapshot";
-    Problem::new(Reason::CursorExpired, why)
-        .fact("oldest_time_ms", oldest.0)
-        .into()
 }

@@ -80,6 +80,7 @@ public final class HoldfastSourceTask extends SourceTask {
     var start =
         WatchAccountsRequest.newBuilder()
             .setIncludeAccounts(true)
+            .setIncludeLogins(options.getBoolean(Options.LOGINS))
             .setConsumer(destination.consumer());
     request =
         (cursor.isEmpty()
@@ -133,6 +134,9 @@ public final class HoldfastSourceTask extends SourceTask {
   }
 
   private String advice(HoldfastException error) {
+    if (error.reason().equals("CURSOR_EXPIRED") && "logins".equals(error.metadata().get("log"))) {
+      return "; set " + Options.LOGINS + " to false until the connector has caught up";
+    }
     return switch (error.reason()) {
       case "CURSOR_EXPIRED" ->
           "; stop the connector, delete its offsets and resume it, to begin with a snapshot";

@@ -20,6 +20,7 @@ final class Options extends AbstractConfig {
   static final String REALM = "holdfast.realm";
   static final String CONSUMER = "holdfast.consumer";
   static final String TOKEN_FILE = "holdfast.token.file";
+  static final String LOGINS = "holdfast.logins";
   static final String PREFIX = "topic.prefix";
   static final String RECORD_BYTES_MAX = "record.bytes.max";
   static final String ACKNOWLEDGE_MS = "acknowledge.interval.ms";
@@ -95,6 +96,12 @@ final class Options extends AbstractConfig {
               "",
               Importance.MEDIUM,
               "The file with a bearer token, which needs TLS and the role pipeline.")
+          .define(
+              LOGINS,
+              Type.BOOLEAN,
+              false,
+              Importance.MEDIUM,
+              "Whether logins, failed logins and the end of sessions go to PREFIX.logins.")
           .define(
               PREFIX,
               Type.STRING,

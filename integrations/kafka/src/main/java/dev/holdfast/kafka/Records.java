@@ -5,6 +5,7 @@ import dev.holdfast.v1.Account;
 import dev.holdfast.v1.AccountChange;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.ChangeKind;
+import dev.holdfast.v1.LoginEvent;
 import dev.holdfast.v1.WatchAccountsResponse;
 import java.util.ArrayList;
 import java.util.Base64;
@@ -13,6 +14,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import org.apache.kafka.connect.data.Schema;
+import org.apache.kafka.connect.data.SchemaBuilder;
 import org.apache.kafka.connect.data.Struct;
 import org.apache.kafka.connect.errors.ConnectException;
 import org.apache.kafka.connect.source.SourceRecord;
@@ -38,7 +40,20 @@ final class Records {
 
   /** Changes outlive a purge, so they have no values of the account. */
   private static final Schema CHANGE =
-      Structs.schemaOf(AccountChange.getDescriptor(), Set.of("account", "items"));
+      Structs.schemaOf(AccountChange.getDescriptor(), Set.of("account", "items", "login"));
+
+  private static final Schema LOGIN =
+      SchemaBuilder.struct()
+          .name("holdfast.kafka.Login")
+          .optional()
+          .field("name", CHANGE.field("name").schema())
+          .field("change_time", CHANGE.field("change_time").schema())
+          .field("kind", CHANGE.field("kind").schema())
+          .field("context", CHANGE.field("context").schema())
+          .field("request_id", CHANGE.field("request_id").schema())
+          .field("caller", CHANGE.field("caller").schema())
+          .field("login", Structs.schemaOf(LoginEvent.getDescriptor(), Set.of()))
+          .build();
 
   private static final Schema POSITION =
       Structs.schemaOf(WatchAccountsResponse.getDescriptor(), Set.of("changes", "from_leader"));
@@ -49,6 +64,7 @@ final class Records {
   private final String realm;
   private final String accountsTopic;
   private final String changesTopic;
+  private final String loginsTopic;
   private final String positionTopic;
   private Map<String, ?> offset;
 
@@ -57,6 +73,7 @@ final class Records {
     realm = options.getString(Options.REALM);
     accountsTopic = options.getString(Options.PREFIX) + ".accounts";
     changesTopic = options.getString(Options.PREFIX) + ".changes";
+    loginsTopic = options.getString(Options.PREFIX) + ".logins";
     positionTopic = options.getString(Options.PREFIX) + ".position";
     destination = Destination.of(options, stored);
     accountBytesMax = options.recordBytesMax() - ENVELOPE_BYTES;
@@ -81,6 +98,10 @@ final class Records {
     for (WatchAccountsResponse message : messages) {
       for (AccountChange change : message.getChangesList()) {
         String id = change.getName().substring(change.getName().lastIndexOf('/') + 1);
+        if (change.hasLogin()) {
+          records.add(record(loginsTopic, id, LOGIN, Structs.of(LOGIN, change)));
+          continue;
+        }
         if (change.getKind() != ChangeKind.CHANGE_KIND_SNAPSHOT) {
           records.add(record(changesTopic, id, CHANGE, Structs.of(CHANGE, change)));
         }

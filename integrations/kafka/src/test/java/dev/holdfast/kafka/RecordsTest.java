@@ -10,6 +10,7 @@ import com.google.protobuf.ByteString;
 import dev.holdfast.Values;
 import dev.holdfast.v1.AccountState;
 import dev.holdfast.v1.ChangeKind;
+import dev.holdfast.v1.SessionEndCause;
 import dev.holdfast.v1.WatchAccountsResponse;
 import java.time.Instant;
 import java.util.Date;
@@ -73,6 +74,25 @@ class RecordsTest {
     assertEquals("ada", account.key());
     assertNull(account.value());
     assertNull(account.valueSchema());
+  }
+
+  @Test
+  void aLoginEventHasItsOwnTopicAndLeavesTheAccountAlone() {
+    var message = WatchAccountsResponse.newBuilder().setCursor(ByteString.copyFromUtf8("one"));
+    message
+        .addChangesBuilder()
+        .setName("realms/default/accounts/ada")
+        .setKind(ChangeKind.CHANGE_KIND_SESSION_ENDED)
+        .getLoginBuilder()
+        .setCause(SessionEndCause.SESSION_END_CAUSE_LOGOUT);
+    List<SourceRecord> polled = records.of(List.of(message.build()));
+    assertEquals(
+        List.of("holdfast.logins", "holdfast.position"),
+        polled.stream().map(SourceRecord::topic).toList());
+    assertEquals("ada", polled.get(0).key());
+    Struct value = (Struct) polled.get(0).value();
+    assertEquals("CHANGE_KIND_SESSION_ENDED", value.get("kind"));
+    assertEquals("SESSION_END_CAUSE_LOGOUT", value.getStruct("login").get("cause"));
   }
 
   @Test
