@@ -123,7 +123,7 @@ fn first_retained_index(
     };
     // Changes are deleted only in large steps, because each deletion adds an entry to the Raft log,
     // even in an idle cluster. But once login events are turned off, no large step may ever come.
-    let kept = log.kept();
+    let kept = log.occupied()?;
     let is_last_step = which == EventLog::Logins && by_time > applied;
     let step = if is_last_step {
         0

@@ -707,6 +707,9 @@ fn an_answered_realm_can_be_set_again() {
         "config.default_phone_region",
         "config.change_retention",
         "config.change_log_bytes_max",
+        "config.login_events",
+        "config.login_event_retention",
+        "config.login_event_bytes_max",
         "config.displace_unverified",
         "config.search_indexes",
     ];

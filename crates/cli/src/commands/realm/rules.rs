@@ -20,9 +20,6 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
         "default_phone_region": config.default_phone_region,
         "change_retention": seconds_text(config.change_retention),
         "change_log_bytes_max": config.change_log_bytes_max,
-        "login_events": config.login_events,
-        "login_event_retention": seconds_text(config.login_event_retention),
-        "login_event_bytes_max": config.login_event_bytes_max,
         "displace_unverified": config.displace_unverified,
         "search_indexes": config.search_indexes,
         "login_failures_max": config.login_failures_max,
@@ -41,7 +38,24 @@ pub(crate) fn to_json(config: &v1::RealmConfig) -> Value {
     if !config.username_issuer.is_empty() {
         rules["username_issuer"] = config.username_issuer.clone().into();
     }
+    if config.login_events || config.collections.values().any(v1::Collection::session_events) {
+        for (rule, value) in login_event_rules(config) {
+            rules[rule] = value;
+        }
+    }
     rules
+}
+
+/// The rules of login events. [`to_json`] omits them while the realm records none.
+fn login_event_rules(config: &v1::RealmConfig) -> [(&'static str, Value); 3] {
+    [
+        ("login_events", config.login_events.into()),
+        (
+            "login_event_retention",
+            seconds_text(config.login_event_retention).into(),
+        ),
+        ("login_event_bytes_max", config.login_event_bytes_max.into()),
+    ]
 }
 
 fn map_to_json<'m, T: 'm>(
@@ -149,9 +163,11 @@ pub(crate) struct RuleDifference {
 /// Retention rules are ignored too. An export has no login times, so after a restore these rules
 /// would treat active users as inactive.
 pub(crate) fn diff_rules(there: &Value, here: &v1::RealmConfig) -> Vec<RuleDifference> {
+    let omitted = login_event_rules(here).map(|(rule, value)| (rule.to_owned(), value));
     let Value::Object(mut here) = to_json(here) else {
         return Vec::new();
     };
+    here.extend(omitted);
     here.entry("username_issuer").or_insert_with(|| "".into());
     here.into_iter()
         .filter(|(rule, _)| rule != "retention")

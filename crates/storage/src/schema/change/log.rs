@@ -85,6 +85,16 @@ impl<'v> ChangeLog<'v> {
         floor..self.applied + 1
     }
 
+    /// The part of [`Self::kept`] by which to measure the log. Login events may have been turned on
+    /// long after the cluster began, so for them it begins at the first one.
+    pub fn occupied(&self) -> Result<Range<u64>, EngineError> {
+        let Range { start, end } = self.kept();
+        Ok(match self.which {
+            EventLog::Changes => start..end,
+            EventLog::Logins => self.first_from(start)?.map_or(end, |first| first.index)..end,
+        })
+    }
+
     /// The earliest time since which all changes are retained.
     pub fn retained_since(&self) -> Result<Millis, EngineError> {
         let floor = self.kept().start;
@@ -168,7 +178,7 @@ impl<'v> ChangeLog<'v> {
     /// bytes. The size is estimated from samples, because reading the whole change log would be
     /// slow.
     pub fn oldest_index_within_bytes(&self, bytes_max: u64) -> Result<u64, EngineError> {
-        let kept = self.kept();
+        let kept = self.occupied()?;
         let width = (kept.end - kept.start) / SIZE_ESTIMATE_RANGES + 1;
         let mut bytes = 0;
         let mut end = kept.end;
@@ -477,5 +487,25 @@ mod tests {
         assert!((850..=1_000).contains(&kept), "{kept}");
         assert_eq!(log.oldest_index_within_bytes(u64::MAX).unwrap(), 1);
         assert_eq!(log.oldest_index_within_bytes(0).unwrap(), 6_401);
+    }
+
+    #[test]
+    fn login_events_that_began_late_are_measured_from_the_first_one() {
+        const FIRST: u64 = 1_000_000_000;
+        let (engine, mut batch) = (MemoryStore::default(), Batch::default());
+        let value = envelope::encode(0, Stamp(1), &bytes::Bytes::from_static(&[0; 100]));
+        let bytes = (EventLog::Logins.key(SHARD, 0, 0).len() + value.len()) as u64;
+        for index in FIRST..FIRST + 6_400 {
+            batch.put(FAMILY, EventLog::Logins.key(SHARD, index, 0), value.clone());
+        }
+        engine.write(batch);
+        let view = engine.view();
+        let log = ChangeLog::open(&*view, SHARD, FIRST + 6_399).unwrap();
+        assert_eq!(log.first_from(0).unwrap(), None);
+        let oldest = log
+            .select(EventLog::Logins)
+            .oldest_index_within_bytes(bytes * 1_000);
+        let kept = FIRST + 6_400 - oldest.unwrap();
+        assert!((850..=1_000).contains(&kept), "{kept}");
     }
 }
