@@ -175,7 +175,7 @@ item put - guests g --json 1";
         let said = site.ok(&old, command).await;
         assert!(said.starts_with("no stored session"), "{said}");
         assert!(
-            said.contains("not reached: one-time codes") && !said.contains("notes"),
+            said.contains("not reached: the plain") && !said.contains("codes") && !said.contains("notes"),
             "{said}"
         );
         follow_advice(&site, &old, &said).await;
@@ -293,4 +293,30 @@ async fn a_restore_ends_the_codes_that_do_more_than_verify() {
         said.contains("must be sent again") && !said.contains("not final"),
         "{said}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_command_secures_an_account() {
+    let site = Site::new();
+    let cluster = site.production("place", &["ann"]).await;
+    let script = "collection set api --unique-keys true --tokens true
+collection set cards --secret true
+item put ann api a --json 1
+item put ann cards c --json 1
+account identifiers ann --add email=thief@example.com
+account delete ann";
+    site.ok(&cluster, script).await;
+    let secure = "account secure ann --since 1h --owner email=ann@example.com";
+    site.refuses(&cluster, secure, 4, &["cards", "--keep"]).await;
+    let said = site.ok(&cluster, &format!("{secure} --keep cards")).await;
+    assert!(
+        said.contains("takeover") && said.contains("ann@example.com") && !said.contains("thief"),
+        "{said}"
+    );
+    for (collection, left) in [("api", 0), ("cards", 1)] {
+        let items = site
+            .ok(&cluster, &format!("item export --collection {collection}"))
+            .await;
+        assert_eq!(items.lines().count(), left, "{collection}");
+    }
 }

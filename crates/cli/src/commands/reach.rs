@@ -8,12 +8,6 @@ use serde_json::{Value, json};
 /// The note that explains what happens to sessions that are stored outside Holdfast.
 pub(crate) const SESSION_STAMP_NOTE: &str = "a new session stamp ends the sessions of Keycloak, and of others that compare it; \
      access tokens and mailed links of Keycloak work until they expire";
-/// The note that commands print if they leave one-time codes valid.
-pub(crate) const CODES_STILL_VALID_NOTE: &str =
-    "not reached: one-time codes that were already sent; a new password ends those of its account";
-/// The note about what a restriction does not block, printed when one is added.
-pub(crate) const NOT_BLOCKED_BY_RESTRICTION_NOTE: &str = "not reached: one-time codes can still be redeemed, and sessions in plain \
-    collections can work again after the restriction; `holdfast account end-sessions` names those";
 
 /// The account or realm whose sessions a command ends.
 #[derive(Clone, Copy)]
@@ -87,7 +81,6 @@ impl SessionOwner<'_> {
             unreached: reach.unreached_collections,
         };
         let mut lines = self.lines(&reach);
-        lines.push(CODES_STILL_VALID_NOTE.to_owned());
         lines.push(SESSION_STAMP_NOTE.to_owned());
         Ok((self.collections_json(&reach), lines.join("\n")))
     }

@@ -347,11 +347,31 @@ fn try_take_identifier_from_owner<V: View>(
         && !matches!(
             request.operation,
             Operation::Restore { .. } | Operation::Mirror(_)
-        );
+        )
+        && !is_look_alike_of_held(draft, claim, identifier)?;
     if displaces {
         draft.take_unverified_identifier_from(&claim.owner, &identifier.canonical)?;
     }
     Ok(displaces)
+}
+
+/// Whether a verified address is only a look-alike of the one that `claim` reserves, as `mıke@` is
+/// of `mike@`. It may be a stranger's mailbox. The plain spelling still wins, or a stranger could
+/// reserve it with a look-alike.
+fn is_look_alike_of_held<V: View>(
+    draft: &PlanDraft<'_, V>,
+    claim: &Claim,
+    verified: &Identifier,
+) -> OpResult<bool, V> {
+    if is_same_mailbox(&verified.value, &verified.canonical.text) || planted!("look-alike-displaces") {
+        return Ok(false);
+    }
+    let (name, holder) = (
+        verified.canonical.claim_bytes(),
+        draft.read_account_unguarded(&claim.owner)?,
+    );
+    let mut held = holder.iter().flat_map(|holder| &holder.identifiers);
+    Ok(held.any(|one| one.canonical.claim_bytes() == name && !is_same_mailbox(&one.value, &verified.value)))
 }
 
 /// Whether another account has claimed the same identifier in a different canonical form, from

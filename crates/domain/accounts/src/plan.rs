@@ -87,6 +87,8 @@ pub enum RequiredRight {
     Hold,
     /// The right to move or delete the items of this collection in a merge.
     MergeItems(String),
+    /// The right to delete an account's items in this collection.
+    EmptyItems(String),
     /// The right to restore an item that exceeds a limit of its collection. An export can have such
     /// items after a merge, or if the limit was lowered.
     Exceed {

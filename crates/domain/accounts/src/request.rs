@@ -580,6 +580,8 @@ pub struct Login {
     pub session: Option<Box<Transaction>>,
     /// The first factor, unless `password` is that.
     pub first_factor: FirstFactor,
+    /// Whether the caller has verified a second factor that Holdfast does not store.
+    pub has_own_second_factor: bool,
     /// Why the login needs no second factor: `[a-z][a-z0-9_]{0,62}`.
     pub waiver: Option<String>,
     /// Whether the login is only history, and lets nobody in.

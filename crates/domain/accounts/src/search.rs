@@ -244,6 +244,7 @@ mod tests {
             login_enabled: true,
             verification: None,
             create_time: Millis(1),
+            origin: Default::default(),
         }
     }
 
@@ -288,6 +289,7 @@ mod tests {
             create_time: Millis(7),
             update_time: Millis(9),
             sessions_ended_ms: 0,
+            secure_time: None,
         }
     }
 

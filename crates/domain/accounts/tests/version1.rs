@@ -64,6 +64,7 @@ impl TestRealm {
                 login_enabled: true,
                 verification: None,
                 create_time: NOW,
+                origin: Default::default(),
             }],
             attributes: BTreeMap::new(),
             labels: BTreeMap::new(),
@@ -74,6 +75,7 @@ impl TestRealm {
             create_time: NOW,
             update_time: NOW,
             sessions_ended_ms: 0,
+            secure_time: None,
         };
         let claim = Claim {
             owner: id.clone(),
@@ -148,7 +150,11 @@ impl TestRealm {
         let changes = vec![change];
         self.run(
             id,
-            Operation::ChangeIdentifiers(ChangeIdentifiers { etag: None, changes }),
+            Operation::ChangeIdentifiers(ChangeIdentifiers {
+                etag: None,
+                kept_session: None,
+                changes,
+            }),
         )
     }
 
@@ -475,6 +481,7 @@ fn a_number_that_was_read_in_a_wrong_region_can_be_corrected() {
         let old = identifier_ref(Phone, old);
         Operation::ChangeIdentifiers(ChangeIdentifiers {
             etag: None,
+            kept_session: None,
             changes: vec![IdentifierChange::Replace { old, new }],
         })
     };

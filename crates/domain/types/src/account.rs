@@ -40,7 +40,7 @@ pub struct Account {
     /// increases each time. `0`: never. Callers cannot see it.
     #[serde(default)]
     pub sessions_ended_ms: u64,
-    /// When a takeover was last handled. The value increases each time, and nothing clears it.
+    /// When a takeover was last handled, or a first proof revoked something. Nothing clears it.
     #[serde(default)]
     pub secure_time: Option<Millis>,
     /// When the account was created.
@@ -66,6 +66,11 @@ impl Account {
             None if self.restrictions.is_empty() => AccountState::Active,
             None => AccountState::Suspended,
         }
+    }
+
+    /// Gives [`Self::secure_time`] a new value, even within one millisecond.
+    pub fn mark_secured(&mut self, now: Millis) {
+        self.secure_time = Some(self.secure_time.map_or(now, |last| now.max(last.plus(1))));
     }
 
     /// The etag, which changes with each revision and only then.

@@ -63,15 +63,17 @@ pub use clock::{Clock, ClockUncertainty, Correction, Corrections, Era, ExpectedR
 pub use credential::{
     AutomaticChangeMarker, Credential, CredentialId, CredentialKind, CredentialValue, LoginActivity,
     LoginAttempt, Passkey, PasskeyDetails, PasswordSetRevision, PasswordUse, RecoveryCode, RetiredSecret,
-    Secret, Totp, TotpAlgorithm,
+    Secret, Totp, TotpAlgorithm, requires_second_factor,
 };
 pub use family::Family;
 pub use feature::{FEATURE_LEVEL, Feature, LEVEL_MIN};
-pub use identifier::{CanonicalIdentifier, Identifier, IdentifierKind, IdentifierNamespace, Verification};
+pub use identifier::{
+    CanonicalIdentifier, Identifier, IdentifierKind, IdentifierNamespace, IdentifierOrigin, Verification,
+};
 pub use ids::{AccountId, Actor, Caller, ClusterId, NodeId, RealmId, RealmNumber, RequestId};
 pub use item::{
     Collection, CollectionCounts, ExpiryIndex, HELD_ITEMS_COLLECTION, Inventory, Item, ItemPlace,
-    ItemTransfer, ItemValue, OfRealm, OnMerge, TAKEN_ITEMS_COLLECTION,
+    ItemTransfer, ItemValue, OfRealm, OnMerge, ROTATIONS_COLLECTION, TAKEN_ITEMS_COLLECTION,
 };
 pub use location::{Location, REBUILD_ID_INCREMENT, former_ids};
 pub use placement::{Bucket, Placement, ShardEpoch, ShardId, Slot};
@@ -83,7 +85,7 @@ pub use privacy::{
 };
 pub use realm::{ClaimKey, Mirror, Realm, RealmConfig, UnverifiedPolicy};
 pub use refusal::{FieldViolation, ItemObstacle, MergeObstacle, Refusal, Rejection};
-pub use row_kind::{Content, Fate, Owner, RowKind};
+pub use row_kind::{Content, Fate, Owner, RowKind, WayIn};
 pub use search::{SearchField, SearchIndexes};
 pub use session::{
     IdleTimeout, KeptSession, Raise, Session, SessionId, SessionRules, SessionStamp, SessionStampScope,

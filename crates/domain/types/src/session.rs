@@ -29,6 +29,9 @@ pub struct Session {
     /// Whether a login created the session. At the collection's item limit, only such sessions
     /// evict others or are evicted.
     pub is_login: bool,
+    /// Whether the session has had another key, and so has a trail in
+    /// [`ROTATIONS_COLLECTION`](crate::ROTATIONS_COLLECTION).
+    pub is_rotated: bool,
     /// When the session is next checked for expiry. `None` for a session written by release 0.6.0,
     /// which the cleanup of the account's items removes instead.
     pub due: Option<Millis>,
@@ -118,10 +121,18 @@ impl fmt::Display for SessionId {
 pub struct SessionRules {
     /// The absolute timeout: a session ends this many milliseconds after its start.
     pub lifetime_max_ms: Option<u64>,
-    /// Whether a login at the item limit evicts the oldest session.
+    /// Whether a login at the item limit evicts the least recently used session.
     pub evicts: bool,
     /// The most recent increase or removal of the absolute timeout.
     pub raise: Option<Raise>,
+    /// The newest stamp when the collection was declared. Earlier sessions belong to a dropped
+    /// collection of the same name, and have ended.
+    #[serde(default)]
+    pub declared: Option<Stamp>,
+    /// Whether only the role `login` may store sessions, while all writers may end them. This is so
+    /// unless the declaration names its write roles.
+    #[serde(default)]
+    pub only_login_stores: bool,
 }
 
 /// Records an increase of the absolute timeout, so that sessions that had already timed out stay
@@ -133,6 +144,20 @@ pub struct Raise {
     pub stamp: Stamp,
     /// Sessions that began at or before this time had already ended.
     pub ended_through: Millis,
+    /// The previous timeout in milliseconds, until [`Self::take_effect_at`] is called. It stays in
+    /// force while the increase waits for its log entry, whose time is unknown until then.
+    #[serde(default)]
+    pub replaced_ms: Option<u64>,
+}
+
+impl Raise {
+    /// Moves the cutoff to `entry`, the stamp of the log entry that has stored this increase.
+    pub fn take_effect_at(&mut self, entry: Stamp) {
+        if let Some(ms) = self.replaced_ms.take() {
+            self.stamp = entry;
+            self.ended_through = self.ended_through.max(entry.millis().minus(ms));
+        }
+    }
 }
 
 impl SessionRules {
@@ -145,6 +170,7 @@ impl SessionRules {
     /// at `stamp`. `safe_time` is a time that has certainly passed.
     pub fn follow(&mut self, old: &SessionRules, stamp: Stamp, safe_time: Millis) {
         let is_raised = |old_ms: &u64| self.lifetime_max_ms.is_none_or(|ms| ms > *old_ms);
+        self.declared = old.declared;
         self.raise = match old.lifetime_max_ms.filter(is_raised) {
             Some(old_ms) => {
                 // Ignore the cutoff of the previous increase if it lies in the future, which
@@ -152,7 +178,11 @@ impl SessionRules {
                 let earlier = old.raise.map(|raise| raise.ended_through);
                 let earlier = earlier.filter(|time| *time <= safe_time).unwrap_or_default();
                 let ended_through = safe_time.minus(old_ms).max(earlier);
-                Some(Raise { stamp, ended_through })
+                Some(Raise {
+                    stamp,
+                    ended_through,
+                    replaced_ms: Some(old_ms),
+                })
             }
             None => old.raise,
         };
@@ -195,7 +225,7 @@ impl SessionStampScope {
         for (name, rules) in config.collections.iter().filter(|(_, rules)| counts(rules)) {
             if rules.sessions {
                 reach.reached.push(name.clone());
-            } else if rules.unique_keys || rules.may_have_tokens() || rules.is_secret() {
+            } else if rules.has_tokens() || rules.is_undecided() {
                 reach.unreached.push(name.clone());
             }
         }

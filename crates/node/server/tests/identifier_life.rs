@@ -235,7 +235,7 @@ async fn a_code_verifies_an_identifier_once() {
     assert_eq!(kinds, expected);
 }
 
-/// Once `displace_unverified` is set, a verified address displaces an unverified one.
+/// A verified address displaces an unverified one, unless `displace_unverified` is off.
 #[tokio::test(start_paused = true)]
 async fn a_verified_identifier_displaces_an_unverified_one() {
     let cluster = start_with_accounts(&["ann", "bob"]).await;
@@ -249,6 +249,7 @@ async fn a_verified_identifier_displaces_an_unverified_one() {
         }),
         ..v1::Identifier::default()
     });
+    update_realm(&cluster, "displace_unverified", v1::RealmConfig::default()).await;
     let taken = change_identifier(&cluster, "ann", verified.clone())
         .await
         .unwrap_err();

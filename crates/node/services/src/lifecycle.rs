@@ -22,6 +22,7 @@ handlers! {
     mutate LiftLegalHoldRequest, messages::lift_legal_hold;
     mutate PurgeAccountRequest, messages::purge_account;
     mutate EndSessionsRequest, messages::end_sessions;
+    mutate SecureAccountRequest, messages::secure_account;
     mutate MergeAccountsRequest, messages::merge_accounts;
     mutate UndoMergeRequest, messages::undo_merge;
 }

@@ -207,14 +207,19 @@ Rejection::Differs(fields) => mirror::account_differs_error(fields),
             Refusal::MergeForbidden(obstacle) => lifecycle::merge_forbidden_error(*obstacle),
             Refusal::LimitExceeded { what, limit, actual } => {
                 let description =
-                    format!("at most {limit} allowed, but this request would result in {actual}");
-                Problem::new(Reason::LimitExceeded, format!("{what}: {description}"))
-                    .violation(field_over_limit(what, operation), description)
+                    format!("at most {limit} {what} allowed, but this request would result in {actual}");
+                Problem::over_limit(&field_over_limit(what, operation), description)
                     .fact("what", what)
                     .fact("limit", limit)
                     .fact("actual", actual)
             }
         }
+    }
+
+    /// The error for a field that exceeds a limit. Its message names the field, because clients
+    /// append the violations that a message lacks.
+    pub fn over_limit(field: &str, why: String) -> Self {
+        Problem::new(Reason::LimitExceeded, format!("{field}: {why}")).violation(field, why)
     }
 
     /// Parses a gRPC status into a [`Problem`]. `None` if the status does not come from Holdfast,

@@ -179,6 +179,7 @@ fn a_restore_reads_what_other_requests_ignore() {
             kept_revision: None,
         }],
         merged_into: None,
+        secure_time: None,
     };
     assert_eq!(past, expected);
 }

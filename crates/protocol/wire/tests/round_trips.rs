@@ -71,6 +71,7 @@ fn identifier() -> impl Strategy<Value = Identifier> {
                     login_enabled,
                     verification,
                     create_time,
+                    origin: Default::default(),
                 }
             },
         )
@@ -156,6 +157,7 @@ fn account() -> impl Strategy<Value = Account> {
                     create_time: times.0,
                     update_time: times.1,
                     sessions_ended_ms: 0,
+                    secure_time: None,
                 }
             },
         )

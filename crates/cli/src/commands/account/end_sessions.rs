@@ -11,9 +11,9 @@ use crate::terminal::output;
 
 /// Log a user out everywhere.
 ///
-/// This ends the account's sessions in all collections that are declared with --sessions, and
-/// changes its session stamp. The output lists what it cannot end, such as sessions in plain
-/// collections.
+/// This ends the account's sessions in all collections that are declared with --sessions, and its
+/// one-time codes, apart from those that only verify. The output names the collections whose tokens
+/// stay valid. For an account that was taken over, use `account secure`.
 #[derive(Debug, Args)]
 pub(crate) struct EndSessions {
     /// ID of the account.

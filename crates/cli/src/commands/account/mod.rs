@@ -19,6 +19,7 @@ mod purge;
 pub(crate) mod reference;
 mod restrict;
 mod search;
+mod secure;
 pub(crate) mod show;
 mod spelling;
 mod undelete;
@@ -43,6 +44,7 @@ pub(crate) enum Account {
     Restrict(restrict::Restrict),
     Unrestrict(restrict::Unrestrict),
     EndSessions(end_sessions::EndSessions),
+    Secure(secure::Secure),
     Hold(hold::Hold),
     Held(hold::Held),
     LiftHold(hold::LiftHold),
@@ -70,6 +72,7 @@ pub(crate) async fn run(command: &Account, global: &Global) -> Result<(), Failur
         Account::Restrict(restrict) => restrict::add_restriction(restrict, global).await,
         Account::Unrestrict(unrestrict) => restrict::remove_restriction(unrestrict, global).await,
         Account::EndSessions(end) => end_sessions::run(end, global).await,
+        Account::Secure(secure) => secure::run(secure, global).await,
         Account::Hold(hold) => hold::place_hold(hold, global).await,
         Account::Held(held) => hold::show_held_account(held, global).await,
         Account::LiftHold(lift) => hold::lift_hold(lift, global).await,

@@ -88,6 +88,7 @@ pub(super) fn account_text(account: &AccountJson) -> String {
         ("legal holds", legal_holds_text(account)),
         ("created", time(&account.create_time)),
         ("updated", time(&account.update_time)),
+        ("secured", time(&account.secure_time)),
         ("deletion", time(&account.delete_time)),
         ("purge", time(&account.purge_time)),
         ("merged into", merge_survivor_text(account)),

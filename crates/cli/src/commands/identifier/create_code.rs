@@ -16,7 +16,7 @@ use crate::terminal::output;
 
 /// Create a verification code for an identifier of an account.
 ///
-/// Send the code to the identifier, for example as part of a link. `redeem-code` redeems it.
+/// Send the code to the recipient that this prints, for example as part of a link. `redeem-code` redeems it.
 #[derive(Debug, Args)]
 pub(crate) struct CreateCode {
     /// ID of the account.
@@ -60,6 +60,7 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
     let expire_time = created.expire_time.map(time_text);
     let document = json!({
         "code": created.code,
+        "recipient": created.recipient,
         "expire_time": expire_time,
         "revision": created.revision,
         "consistency_token": consistency_token_text(&created.consistency_token),
@@ -67,6 +68,7 @@ pub(super) async fn run(create: &CreateCode, global: &Global) -> Result<(), Fail
     output::print_result(global.output, &document, || {
         output::format_fields(&[
             ("code", created.code.clone()),
+            ("send to", created.recipient.clone()),
             ("expires", expire_time.clone().unwrap_or_default()),
         ])
     })

@@ -9,7 +9,7 @@ use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
 use super::sources::connect_cluster;
-use crate::commands::reach::{CODES_STILL_VALID_NOTE, SESSION_STAMP_NOTE, SessionOwner};
+use crate::commands::reach::{SESSION_STAMP_NOTE, SessionOwner};
 use crate::terminal::args::{AuditArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
@@ -157,7 +157,7 @@ impl WriteArgs {
                 (names, false) => format!("--apply would end the sessions of {accounts} in: {names}"),
             });
             lines.extend(whose.unended_session_lines(reach));
-            lines.extend([CODES_STILL_VALID_NOTE, SESSION_STAMP_NOTE].map(String::from));
+            lines.push(SESSION_STAMP_NOTE.to_owned());
         }
         if !open.is_empty() {
             lines.push(format!(

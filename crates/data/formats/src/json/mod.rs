@@ -102,6 +102,8 @@ pub struct AccountJson {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub merge_undo_time: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub secure_time: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) credentials: Option<Vec<CredentialJson>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) activity: Option<secrets::ActivityJson>,
@@ -215,6 +217,7 @@ impl AccountJson {
             delete_time: take.parse_time("delete_time", self.delete_time)?,
             purge_time: take.parse_time("purge_time", self.purge_time)?,
             merged_into: self.merged_into,
+            secure_time: take.parse_time("secure_time", self.secure_time)?,
             ..v1::Account::default()
         })
     }
@@ -301,6 +304,7 @@ impl From<v1::Account> for AccountJson {
             purge_time: account.purge_time.map(time_text),
             merged_into: account.merged_into,
             merge_undo_time: account.merge_undo_time.map(time_text),
+            secure_time: account.secure_time.map(time_text),
             ..AccountJson::default()
         }
     }

@@ -140,6 +140,7 @@ fn account_with_identifier(id: AccountId, identifier: &CanonicalIdentifier) -> A
         login_enabled: true,
         verification: None,
         create_time: Millis(0),
+        origin: Default::default(),
     };
     Account {
         id,
@@ -157,5 +158,6 @@ fn account_with_identifier(id: AccountId, identifier: &CanonicalIdentifier) -> A
         create_time: Millis(0),
         update_time: Millis(0),
         sessions_ended_ms: 0,
+        secure_time: None,
     }
 }

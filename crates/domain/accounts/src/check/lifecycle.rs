@@ -94,7 +94,7 @@ impl Check<'_> {
         }
     }
 
-    fn check_case_reference(&mut self, field: &str, reference: &str) {
+    pub(super) fn check_case_reference(&mut self, field: &str, reference: &str) {
         self.require_at_most(field, reference.len(), CASE_REFERENCE_BYTES_MAX, "bytes");
         self.require(
             !reference.chars().any(char::is_control),

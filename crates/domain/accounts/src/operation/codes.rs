@@ -197,7 +197,7 @@ pub(super) fn redeem_verification_code<V: View>(
     after.deletion = None;
     let is_first_proof = code.purpose.grants_access() && !is_proved(&before);
     let list = match is_first_proof && !planted!("first-proof-keeps-stranger") {
-        true => revoke_what_came_before_the_proof(draft, &before, &code)?,
+        true => revoke_what_came_before_the_proof(draft, &mut after, &code)?,
         false => IdentifierList::of(&before.identifiers),
     };
     after.identifiers = identifiers_after_verification(draft, &before, list, &code)?;
@@ -225,7 +225,7 @@ pub(super) fn redeem_verification_code<V: View>(
 /// Revokes what a stranger may have set up, and returns the identifiers that stay.
 fn revoke_what_came_before_the_proof<V: View>(
     draft: &mut PlanDraft<'_, V>,
-    account: &Account,
+    account: &mut Account,
     code: &VerificationCode,
 ) -> OpResult<IdentifierList, V> {
     reached!("codes.first-proof");
@@ -239,6 +239,17 @@ fn revoke_what_came_before_the_proof<V: View>(
         credential: |one| !one.imported,
         collections: &[],
     };
+    // Systems with ways in of their own must drop those, too, if a stranger may have used them.
+    let has_logged_in = draft
+        .read_or_default::<kind::Activity>(&account.id)?
+        .last_success
+        .is_some();
+    if account.identifiers.iter().any(suspects.identifier)
+        || draft.credentials()?.iter().any(suspects.credential)
+        || (has_logged_in && !has_imported_way_in(draft, account)?)
+    {
+        account.mark_secured(draft.ctx.now);
+    }
     ways_in::revoke(draft, account, &suspects)
 }
 

@@ -80,5 +80,6 @@ pub(super) fn build_account<V: View>(
         create_time: now,
         update_time: now,
         sessions_ended_ms: 0,
+        secure_time: None,
     }
 }

@@ -126,7 +126,11 @@ pub(super) fn set_password<V: View>(
     hash: &Secret<String>,
 ) -> OpResult<(), V> {
     let value = CredentialValue::PasswordHash(hash.clone());
-    let mut credentials = draft.credentials()?;
+    let account = &draft.request.account;
+    let mut credentials = match draft.pending_write(&RowKey::Credentials(account.clone())) {
+        Some(_) => draft.read_with_pending_writes::<crate::kind::Credentials>(account)?,
+        None => draft.credentials()?,
+    };
     match credentials.iter_mut().find(|old| old.value.excludes(&value)) {
         Some(old) => replace_credential_value(old, value, draft.ctx.now, false),
         None => {
@@ -138,7 +142,6 @@ pub(super) fn set_password<V: View>(
             credentials.push(build_credential(id, &new, draft.ctx.now, false));
         }
     }
-    let account = &draft.request.account;
     store_credentials(draft, account, credentials);
     // Setting even the first password ends all sessions, because someone else may have signed up
     // with this address and logged in by another method.

@@ -229,6 +229,7 @@ fn keep_metadata_of_unchanged_fields(found: &Account, after: &mut Account, wante
         (found.revision, found.create_time, found.update_time);
     after.legal_holds.clone_from(&found.legal_holds);
     after.sessions_ended_ms = found.sessions_ended_ms;
+    after.secure_time = found.secure_time;
     for one in &mut after.identifiers {
         let claim = one.canonical.claim_bytes();
         let Some(old) = found
@@ -248,7 +249,7 @@ fn keep_metadata_of_unchanged_fields(found: &Account, after: &mut Account, wante
         if old.verification.is_some() && wanted.iter().any(is_undated) {
             one.verification.clone_from(&old.verification);
         }
-        one.create_time = old.create_time;
+        (one.create_time, one.origin) = (old.create_time, old.origin);
     }
     for (name, one) in &mut after.attributes {
         if let Some(old) = found.attributes.get(name).filter(|old| old.value == one.value) {

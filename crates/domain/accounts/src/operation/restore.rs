@@ -46,6 +46,7 @@ pub(crate) fn restore<'a, V: View>(
     let mut effect = create_account(draft, new, identifiers.clone())?;
     let account = &mut effect.after;
     account.deletion = past.deletion;
+    account.secure_time = past.secure_time;
     account.create_time = match (past.create_time, past.deletion) {
         (Some(time), _) => time,
         (None, Some(deletion)) => deletion.request_time.min(now),
@@ -107,6 +108,9 @@ pub(super) fn check_no_future_times(check: &mut Check<'_>, now: Millis, past: &R
     };
     if let Some(time) = past.create_time {
         happened(format_args!("account.create_time"), time);
+    }
+    if let Some(time) = past.secure_time {
+        happened(format_args!("account.secure_time"), time);
     }
     for (at, time) in past.identifier_times.iter().enumerate() {
         if let Some(time) = time {

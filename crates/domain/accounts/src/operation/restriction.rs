@@ -40,16 +40,26 @@ pub(super) fn restrict_account<V: View>(
         if new.clear_case {
             restriction.case_reference.clone_from(&new.case_reference);
         }
-        // Undoing a merge takes back the restrictions that it brought, unless they have changed.
-        // This one is now the survivor's own, too.
-        if restriction == *old && was_brought_by_merge(draft, old)? {
-            restriction.create_time = now.max(old.create_time.plus(1));
+        if restriction == *old {
+            keep_through_undo_of_merge(draft, &mut restriction)?;
         }
     }
     let mut after = before.clone();
     set_restriction(&mut after, restriction);
     super::check_count_limit(RESTRICTIONS_MAX, "restrictions", after.restrictions.len())?;
     Ok(AccountEffect::new(ChangeKind::Updated, Some(before), after))
+}
+
+/// Makes a restriction that a request repeats the account's own. Undoing a merge takes back those
+/// that it brought, unless they have changed.
+pub(super) fn keep_through_undo_of_merge<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    restriction: &mut Restriction,
+) -> OpResult<(), V> {
+    if was_brought_by_merge(draft, restriction)? {
+        restriction.create_time = draft.ctx.now.max(restriction.create_time.plus(1));
+    }
+    Ok(())
 }
 
 pub(super) fn remove_restriction<V: View>(

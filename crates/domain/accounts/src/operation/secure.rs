@@ -45,8 +45,8 @@ pub(super) fn secure<V: View>(
     let mut after = before.clone();
     after.identifiers = list.finish_and_update_claims(draft, &before.identifiers)?;
     after.deletion = None;
-    after.secure_time = Some(before.secure_time.map_or(now, |last| now.max(last.plus(1))));
-    restrict(draft, &mut after, &takeover.case_reference);
+    after.mark_secured(now);
+    restrict(draft, &mut after, &takeover.case_reference)?;
     reset_login_failures(draft, &after.id)?;
     reached!("account.secured");
     let kind = before
@@ -74,7 +74,11 @@ fn to_verified_identifiers(named: &[IdentifierRef]) -> Vec<NewIdentifier> {
 }
 
 /// Replaces a lockout, which the intruder may have caused, by the restriction [`TAKEOVER`].
-fn restrict<V: View>(draft: &PlanDraft<'_, V>, account: &mut Account, case_reference: &str) {
+fn restrict<V: View>(
+    draft: &mut PlanDraft<'_, V>,
+    account: &mut Account,
+    case_reference: &str,
+) -> OpResult<(), V> {
     account.restrictions.retain(|one| one.code != LOCKED_OUT);
     let new = Restriction {
         code: TAKEOVER.to_owned(),
@@ -84,9 +88,13 @@ fn restrict<V: View>(draft: &PlanDraft<'_, V>, account: &mut Account, case_refer
     };
     restriction::add_or_extend_restriction(account, new);
     let mut all = account.restrictions.iter_mut();
-    if let Some(stands) = all.find(|one| one.code == TAKEOVER && !case_reference.is_empty()) {
-        case_reference.clone_into(&mut stands.case_reference);
+    if let Some(stands) = all.find(|one| one.code == TAKEOVER) {
+        restriction::keep_through_undo_of_merge(draft, stands)?;
+        if !case_reference.is_empty() {
+            case_reference.clone_into(&mut stands.case_reference);
+        }
     }
+    Ok(())
 }
 
 /// The collections that the request names for emptying, and that have items. Refuses if the account

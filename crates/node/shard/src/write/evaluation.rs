@@ -80,6 +80,9 @@ impl NoPlanReason {
     ) -> Result<(&'static str, Answer), Failure> {
         match self {
             NoPlanReason::Replayed(answer) => Ok(("replayed", *answer)),
+            NoPlanReason::Rejected(Rejection::SessionsUntrimmed) => {
+                Ok(("rejected", Err(Failure::Untrimmed(Box::new(request.clone())))))
+            }
             NoPlanReason::Rejected(rejection) => {
                 Ok(("rejected", Err(rejection_error(shard, request, &rejection))))
             }
@@ -114,9 +117,12 @@ pub(crate) fn require_rights(
         RequiredRight::Hold => rules::require(shard, caller, Some(&realm.id), &[]),
         RequiredRight::Exceed { what, limit, actual } => rules::require(shard, caller, Some(&realm.id), &[]).map_err(|_| {
             let why = format!("{what} would be {actual}, but the collection allows {limit}; only an operator can restore more");
-            let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("name", why);
+            let problem = Problem::over_limit("name", why);
             problem.fact("what", what).fact("limit", limit).fact("actual", actual).into()
         }),
+        RequiredRight::EmptyItems(name) => {
+            collections::require(shard, caller, realm, name, collections::CollectionAccess::Write)
+        }
         RequiredRight::MergeItems(name) => collections::require_merge_access(shard, caller, realm, name),
     })
 }

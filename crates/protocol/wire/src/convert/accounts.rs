@@ -92,6 +92,7 @@ pub fn to_message(realm: &RealmId, account: Account) -> v1::Account {
         purge_time: account
             .deletion
             .map(|deletion| time::timestamp(deletion.purge_time)),
+        secure_time: account.secure_time.map(time::timestamp),
         merge_undo_time: account
             .merge
             .as_ref()
@@ -206,6 +207,9 @@ fn read_account(check: &mut Check, message: v1::Account) -> Option<(RealmId, Acc
         create_time: create_time?,
         update_time: update_time?,
         sessions_ended_ms: 0,
+        secure_time: message
+            .secure_time
+            .and_then(|at| time::read_timestamp_ms(check, "secure_time", at)),
     };
     if state(account.state()) != said_state {
         check.wrong("state", "does not match the restrictions and the deletion");
@@ -260,6 +264,7 @@ fn read_identifier(check: &mut Check, path: &str, message: v1::Identifier) -> Op
         login_enabled: new.login_enabled.unwrap_or_default(),
         verification,
         create_time: create_time?,
+        origin: Default::default(),
     })
 }
 

@@ -68,6 +68,7 @@ fields! {
     legal_holds,
     merged_into,
     merge_undo_time,
+    secure_time,
 }
 
 impl ReadMask {

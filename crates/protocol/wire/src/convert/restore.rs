@@ -79,6 +79,7 @@ pub(super) fn read_account_history(
         time::read_timestamp_ms(check, &format!("{path}.{field}"), timestamp)
     };
     let create_time = since("create_time".into(), account.create_time);
+    let secure_time = since("secure_time".into(), account.secure_time);
     let identifiers = account.identifiers.iter().enumerate();
     let identifier_times = identifiers
         .map(|(at, identifier)| since(format!("identifiers[{at}].create_time"), identifier.create_time))
@@ -112,6 +113,7 @@ pub(super) fn read_account_history(
         restriction_actors,
         legal_holds: read_legal_holds(check, &format!("{path}.legal_holds"), &account.legal_holds),
         merged_into: read_merged_into(check, path, account),
+        secure_time,
     }
 }
 

@@ -22,6 +22,8 @@ pub(super) struct TransactionProgress {
     pub(super) removed_sessions: sessions::RemovedSessions,
     /// The sessions that logins have created, which may evict others.
     pub(super) logins: Vec<ItemKey>,
+    /// The answer, if the request fails although its writes take effect.
+    pub(super) refusal: Option<Refusal>,
 }
 
 pub(super) fn check_condition(condition: &ItemCondition, item: Option<&Item>) -> Result<(), ItemObstacle> {
@@ -116,7 +118,7 @@ pub(super) fn run_step<V: View>(
             take_item(draft, key, item, step.path)?;
         }
         ItemAction::Session(action) => sessions::run_session_action(draft, (index, key), action, progress)?,
-        ItemAction::Clear => clear_collection(draft, key)?,
+        ItemAction::Clear => crate::items::empty_collection(draft, key)?,
     }
     progress.done.expire_time =
         sessions::effective_expiry(draft, &key.place, session, progress.done.expire_time);
@@ -126,15 +128,6 @@ pub(super) fn run_step<V: View>(
 fn delete_item<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
     if draft.item_unless_surely_expired(key)?.is_some() {
         draft.set_item(key, None)?;
-        draft.add_item_event(key, true);
-    }
-    Ok(())
-}
-
-fn clear_collection<V: View>(draft: &mut PlanDraft<'_, V>, key: &ItemKey) -> OpResult<(), V> {
-    crate::items::delete_tokens_of_merged_accounts(draft, &key.account, &key.place.collection)?;
-    if draft.clear_items(&key.account, |collection| collection == key.place.collection) {
-        reached!("items.collection-deleted");
         draft.add_item_event(key, true);
     }
     Ok(())
@@ -288,7 +281,7 @@ pub(super) fn check_collection_item_limit<V: View>(
     draft: &mut PlanDraft<'_, V>,
     step: &ItemStep,
     key: &ItemKey,
-) -> Result<(), Refusal> {
+) -> OpResult<(), V> {
     let name = &key.place.collection;
     let Some(rules) = draft.ctx.realm.config.collections.get(name) else {
         return Ok(());
@@ -332,11 +325,15 @@ pub(super) fn check_collection_item_limit<V: View>(
     } else if matches!(step.action, ItemAction::Put { .. } | ItemAction::Add { .. })
         && after > before.max(rules.items_max.saturating_mul(room))
     {
+        if matches!(step.action, ItemAction::Put { stamp: Some(_), .. }) {
+            draft.require_trimmed_sessions()?;
+        }
         return Err(Refusal::LimitExceeded {
             what: "items".into(),
             limit: rules.items_max,
             actual: after,
-        });
+        }
+        .into());
     }
     Ok(())
 }

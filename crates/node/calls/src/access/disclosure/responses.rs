@@ -127,6 +127,7 @@ discloses! {
     PlaceLegalHoldRequest,
     LiftLegalHoldRequest,
     PurgeAccountRequest,
+    SecureAccountRequest,
     MergeAccountsRequest,
     UndoMergeRequest,
 }
@@ -140,6 +141,7 @@ discloses! {
 discloses! {
     |_| AccountSelection::Named, |request, _| vec![request.name.as_str()];
     ListCredentialsRequest,
+    BeginLoginRequest,
     ListConsentsRequest,
 }
 
@@ -183,6 +185,7 @@ discloses! {
     |_| AccountSelection::Named, |_, response| item_owners(response.item.as_slice()),
     |response, redactor| redactor.redact(&mut response.account);
     LookupItemRequest,
+    RotateSessionRequest,
 }
 
 discloses! {
@@ -226,7 +229,6 @@ discloses! {
     PutItemRequest,
     UpdateItemRequest,
     SlideSessionRequest,
-    RotateSessionRequest,
     EndSessionRequest,
     GetCollectionRequest,
     DeleteItemRequest,
