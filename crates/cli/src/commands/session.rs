@@ -13,7 +13,7 @@ use crate::terminal::args::{ChangeArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 
-/// The most bytes that are read as a token. The client libraries' tokens have 43 characters.
+/// The most bytes that are read as a token. The client libraries' tokens have at most 108 characters.
 const TOKEN_BYTES_MAX: u64 = 4_096;
 
 /// List, check, rotate and end the sessions of accounts.
@@ -34,7 +34,8 @@ pub(crate) enum Session {
         #[arg(long)]
         slide: bool,
     },
-    /// Replace the token on standard input, and print the new one. The old one is then invalid.
+    /// Replace the token on standard input, and print the new one. The old one is then invalid,
+    /// and rotating it again after ten seconds ends the session.
     Rotate {
         /// A collection that is declared with --sessions.
         collection: String,
@@ -90,10 +91,8 @@ pub(crate) async fn run(command: &Session, global: &Global) -> Result<(), Failur
             output::print_result(global.output, &document, || output::format_fields(&fields))
         }
         Session::Rotate { collection } => {
-            let new = sessions(collection)
-                .rotate(&read_token()?, None)
-                .await?
-                .ok_or_else(no_session)?;
+            let refreshed = sessions(collection).refresh(&read_token()?, &[]).await?;
+            let (new, _) = refreshed.ok_or_else(no_session)?;
             output::print_result(global.output, &json!({ "token": new.as_str() }), || {
                 new.as_str().to_owned()
             })

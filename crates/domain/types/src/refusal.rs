@@ -199,6 +199,9 @@ pub enum Rejection {
     /// The request was built from a scan of the account's items, which have changed since. The scan
     /// must be repeated.
     ScanOutdated,
+    /// A new session exceeds its collection's limit, but some of the others may have ended or be
+    /// due for eviction. The leader must scan for those, and then repeat the request.
+    SessionsUntrimmed,
     /// An import does not match the realm's live migration setting (`mirror`): it has the wrong
     /// mode or caller, or belongs to an earlier migration.
     NotTheMirror,

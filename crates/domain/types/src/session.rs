@@ -265,3 +265,27 @@ impl fmt::Display for SessionStamp {
         f.write_str(&hex::encode(self.0))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Era;
+
+    #[test]
+    fn a_raise_ends_the_sessions_that_time_out_before_its_entry() {
+        let at = |ms| Era::FIRST.at(Millis(ms));
+        let old = SessionRules {
+            lifetime_max_ms: Some(100),
+            ..SessionRules::default()
+        };
+        let mut new = SessionRules::default();
+        new.follow(&old, at(1_000), Millis(1_000));
+        let mut raise = new.raise.unwrap();
+        assert_eq!(raise.ended_through, Millis(900));
+        // A later write of the realm's row must not move the cutoff again.
+        for entry in [1_040, 5_000] {
+            raise.take_effect_at(at(entry));
+            assert_eq!((raise.stamp, raise.ended_through), (at(1_040), Millis(940)));
+        }
+    }
+}

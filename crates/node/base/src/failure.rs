@@ -1,5 +1,6 @@
 //! Failures of calls: a problem found on this node, or the status that another node returned.
 
+use holdfast_accounts::Request;
 use holdfast_markers::reached;
 use holdfast_types::Rejection;
 use holdfast_wire::convert::batch;
@@ -14,6 +15,9 @@ pub enum Failure {
     Local(Box<Problem>),
     /// Returned by the node that the call was forwarded to, and passed on unchanged.
     Remote(Box<Status>),
+    /// [`Rejection::SessionsUntrimmed`], with the request to repeat. So no login needs to keep a
+    /// copy of its request for this rare case.
+    Untrimmed(Box<Request>),
 }
 
 impl Failure {
@@ -91,6 +95,7 @@ impl Failure {
         match self {
             Failure::Local(problem) => Ok(*problem),
             Failure::Remote(status) => Problem::from_grpc_status(&status).ok_or(status),
+            Failure::Untrimmed(_) => Ok(Problem::rejected(&Rejection::SessionsUntrimmed)),
         }
     }
 
@@ -99,6 +104,7 @@ impl Failure {
         match self {
             Failure::Local(problem) => problem.to_status(),
             Failure::Remote(status) => *status,
+            Failure::Untrimmed(_) => Problem::rejected(&Rejection::SessionsUntrimmed).to_status(),
         }
     }
 
@@ -107,6 +113,7 @@ impl Failure {
     pub fn reason(&self) -> Reason {
         match self {
             Failure::Local(problem) => problem.reason,
+            Failure::Untrimmed(_) => Reason::Contention,
             Failure::Remote(status) => {
                 ErrorView::of(status).map_or(Reason::Unspecified, |view| view.known_reason())
             }
@@ -122,6 +129,7 @@ impl Failure {
             Failure::Remote(status) => {
                 ErrorView::of(status).is_none_or(|view| view.this_call_may_have_applied())
             }
+            Failure::Untrimmed(_) => false,
         }
     }
 }

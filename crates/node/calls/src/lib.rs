@@ -20,6 +20,7 @@ pub mod members;
 pub mod mutations;
 pub(crate) mod rate_limits;
 pub mod router;
+pub mod session_scans;
 mod slow_requests;
 pub mod streams;
 pub mod telemetry;

@@ -17,7 +17,7 @@ use holdfast_wire::convert::{accounts, mutations};
 use holdfast_wire::status::Reason;
 
 use crate::call::Call;
-use crate::{Calls, audit};
+use crate::{Calls, audit, session_scans};
 
 /// The name of the realm, and the result of a mutation.
 type MutationResult = (RealmId, Done);
@@ -41,12 +41,28 @@ pub fn execute<'a>(
         let (name, request) = prepare_request(mutation, &realm.value, call)?;
         let is_undo = matches!(request.operation, Operation::Lifecycle(Lifecycle::UndoMerge));
         let actor = request.actor.actor.clone();
-        let done = write::run(&calls.writer, request, call.deadline, permit).await;
+        let done = match write::run(&calls.writer, request, call.deadline, permit.clone()).await {
+            Err(Failure::Untrimmed(request)) => {
+                Box::pin(repeat_after_trim(calls, call, (&name, request), permit)).await
+            }
+            done => done,
+        };
         calls
             .writers
             .count_writes(call.caller.as_str(), &actor, std::slice::from_ref(&done));
         Ok(audit_restored_holds(calls, call, is_undo, (name, done?)))
     })
+}
+
+/// Makes room for the new sessions of a request, and executes it again.
+async fn repeat_after_trim(
+    calls: &Calls,
+    call: &Call,
+    (realm, mut request): (&RealmId, Box<Request>),
+    permit: Option<Arc<Permit>>,
+) -> Answer {
+    session_scans::trim_for(calls, call, vec![(realm, &mut *request)]).await?;
+    write::run(&calls.writer, *request, call.deadline, permit).await
 }
 
 /// Importing an account or undoing its merge can restore legal holds. This audits them like newly
@@ -93,12 +109,22 @@ pub async fn prepare_requests(
 /// The future is boxed for the same reason as in [`execute`].
 pub fn execute_all<'a>(
     calls: &'a Calls,
-    prepared: Vec<PreparedRequest>,
+    mut prepared: Vec<PreparedRequest>,
     call: &'a Call,
     permit: Option<Arc<Permit>>,
     turn: BoxFuture<'a, ()>,
 ) -> BoxFuture<'a, Result<Vec<Result<MutationResult, Failure>>, Failure>> {
     Box::pin(async move {
+        // Repeating one request after a trim would change their order, so trim first.
+        let mut with_sessions = Vec::new();
+        for (realm, request) in prepared.iter_mut().flatten() {
+            if session_scans::creates_sessions(request) {
+                with_sessions.push((&*realm, request));
+            }
+        }
+        if !with_sessions.is_empty() {
+            Box::pin(session_scans::trim_for(calls, call, with_sessions)).await?;
+        }
         let mut requests = Vec::with_capacity(prepared.len());
         let mut realms = Vec::with_capacity(prepared.len());
         for prepared in prepared {

@@ -132,7 +132,7 @@ fn check_consumer_limit(consumers: usize) -> Result<(), Problem> {
         return Ok(());
     }
     let why = format!("a realm has at most {CONSUMERS_MAX} consumers; delete those that no longer run");
-    let problem = Problem::new(Reason::LimitExceeded, why.clone()).violation("consumer", why);
+    let problem = Problem::over_limit("consumer", why);
     Err(problem
         .fact("what", "consumers")
         .fact("limit", CONSUMERS_MAX)

@@ -1,5 +1,5 @@
 //! ItemService and its writes, each of which is a transaction. `item_gets` and `item_reads` have
-//! the reads, and `sessions` has EndSession.
+//! the reads, and `sessions` has RotateSession and EndSession.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -96,7 +96,6 @@ item_mutations! {
         |_, _, _, consistency_token| v1::DeleteCollectionResponse { consistency_token };
     TransactRequest => transact, transact_response;
     SlideSessionRequest => slide_session, slide_session_response;
-    RotateSessionRequest => rotate_session, rotate_session_response;
 }
 
 fn slide_session_response(
@@ -106,20 +105,6 @@ fn slide_session_response(
     consistency_token: Bytes,
 ) -> v1::SlideSessionResponse {
     v1::SlideSessionResponse {
-        expire_time: done.items.expire_time.map(time::timestamp),
-        consistency_token,
-    }
-}
-
-fn rotate_session_response(
-    _: &RealmId,
-    _: ResponseOptions,
-    done: Done,
-    consistency_token: Bytes,
-) -> v1::RotateSessionResponse {
-    v1::RotateSessionResponse {
-        account_id: done.account.id.to_string(),
-        etag: done.items.revision.to_string(),
         expire_time: done.items.expire_time.map(time::timestamp),
         consistency_token,
     }

@@ -197,8 +197,7 @@ fn updated_rules(
         }
         AccessRefusal::TooMany { actual } => {
             let why = format!("there would be {actual} rules; at most {ACCESS_RULES_MAX} are allowed");
-            Problem::new(Reason::LimitExceeded, why.clone())
-                .violation("rules", why)
+            Problem::over_limit("rules", why)
                 .fact("what", "rules")
                 .fact("limit", ACCESS_RULES_MAX)
                 .fact("actual", actual)

@@ -67,7 +67,7 @@ async fn read_rotated_session(
     let fresh = fresh_rows(&calls.shard, realm, &APPLIED, call.deadline)
         .await?
         .with_read_mask(mask);
-    let clock = fresh.log_clock()?;
+    let clock = fresh.expiry_clock()?;
     let read = fresh.read(|rows| {
         let account = match mask {
             Some(_) => rows.account(&key.account)?,

@@ -82,6 +82,10 @@ pub fn require_access_for_steps(
         if needs_both || step.action.needs_write_right() {
             require(shard, caller, realm, name, CollectionAccess::Write)?;
         }
+        // A session's value may say what its holder has proved, such as a second factor.
+        if collection.session_rules.only_login_stores && step.writes() {
+            rules::require(shard, caller, Some(&realm.id), &[Role::Login])?;
+        }
     }
     Ok(())
 }

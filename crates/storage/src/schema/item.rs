@@ -303,6 +303,7 @@ mod tests {
             claimed: 0,
             stamp: None,
             logins: Vec::new(),
+            non_logins: 0,
         };
         let inventory = Inventory {
             revision: 1,

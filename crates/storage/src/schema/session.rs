@@ -34,6 +34,7 @@ pub(super) fn to_proto(session: Session) -> proto::Session {
             IdleTimeout::Never => Some(0),
         },
         is_login: session.is_login,
+        is_rotated: session.is_rotated,
         due_ms: session.due.map(|time| time.0),
     }
 }
@@ -48,6 +49,7 @@ pub(super) fn from_proto(stored: proto::Session) -> Result<Session, Damaged> {
             Some(ms) => IdleTimeout::Own(ms),
         },
         is_login: stored.is_login,
+        is_rotated: stored.is_rotated,
         due: stored.due_ms.map(Millis),
     })
 }
@@ -81,14 +83,22 @@ pub(super) fn fill_session_data(
             ms => IdleTimeout::Own(ms),
         },
         is_login: true,
+        is_rotated: false,
         due: None,
     });
     let raise = rules
         .session_rules
         .raise
         .filter(|raise| session.start <= raise.stamp);
+    // A session's start has no counter, so only its row's stamp tells whether it began before a
+    // declaration in the same millisecond.
+    let is_before = |declared: Stamp| row <= declared || session.start < declared.era().at(declared.millis());
+    let is_dropped =
+        rules.session_rules.declared.is_some_and(is_before) && !planted!("session-survives-a-drop");
     session.start = corrections.corrected(session.start);
-    if raise.is_some_and(|raise| session.start.millis() <= raise.ended_through) {
+    if is_dropped {
+        item.expire_time = Some(Millis(0));
+    } else if raise.is_some_and(|raise| session.start.millis() <= raise.ended_through) {
         item.expire_time = Some(session.start.millis());
     } else if !planted!("session-outlives-its-absolute-timeout") {
         item.expire_time = Some(session.end(rules, expiry));
@@ -187,6 +197,7 @@ mod tests {
             start: Stamp(2),
             idle: IdleTimeout::Never,
             is_login: true,
+            is_rotated: false,
             due: Some(Millis(3)),
         };
         assert_eq!(

@@ -86,6 +86,7 @@ pub(crate) async fn run(identifiers: &Identifiers, global: &Global) -> Result<()
         request_id: identifiers.change.request_id(),
         context: identifiers.change.why.request_context(),
         read_mask: None,
+        kept_session: None,
     };
     match client
         .change_identifiers(request.clone(), &global.call_options())

@@ -86,6 +86,7 @@ pub(super) mod tests {
             };
             Operation::ChangeIdentifiers(ChangeIdentifiers {
                 etag: None,
+                kept_session: None,
                 changes: vec![change],
             })
         };

@@ -55,7 +55,11 @@ impl DigestInput {
                 restored,
                 stamp,
                 is_login,
+                waiver,
             } => {
+                self.put_extension_fields(waiver.is_some(), |hash| {
+                    hash.put_option(waiver.as_deref(), Self::put_text)
+                });
                 if *is_login {
                     self.put_tag(10);
                 }
@@ -90,16 +94,22 @@ impl DigestInput {
                 self.put_expiry(*expiry);
             }
             ItemAction::Clear => self.put_tag(6),
-            // Extending a session (a slide) writes no request record, so this digest is never
-            // stored.
-            ItemAction::Session(SessionAction::Slide(_)) => self.put_tag(11),
-            ItemAction::Session(SessionAction::Rotate { key, value }) => {
+            // A slide and a trim write no request record, so this digest is never stored.
+            ItemAction::Session(SessionAction::Slide(_) | SessionAction::Trim { .. }) => self.put_tag(11),
+            ItemAction::Session(SessionAction::Rotate {
+                key,
+                first_key,
+                value,
+            }) => {
+                self.put_extension_fields(first_key.is_some(), |hash| {
+                    hash.put_option(first_key.as_deref(), Self::put_text)
+                });
                 self.put_tag(12);
                 self.put_text(key);
                 self.put_option(value.as_ref(), Self::put_item_value);
             }
-            // Hash only the session's ID. The key and the revision come from the leader's scan for
-            // the session, and may differ in a retry.
+            // Hash only the session's ID. The key comes from the leader's scan for the session,
+            // and may differ in a retry.
             ItemAction::Session(SessionAction::End { id, .. }) => {
                 self.put_tag(13);
                 self.put_option(id.as_ref(), |hash, id| hash.put_bytes(&id.0));

@@ -13,22 +13,22 @@ use crate::common::json::Api;
 use crate::common::{Cluster, eventually, request_id};
 
 /// The collection `sessions`, with an idle timeout of 20 seconds and these further rules.
-fn session_rules(mut more: Value) -> Value {
+pub(super) fn session_rules(mut more: Value) -> Value {
     (more["sessions"], more["defaultTtl"]) = (true.into(), "20s".into());
     json!({ "sessions": more, "notes": {} })
 }
 
-async fn start_cluster(nodes: u64, more: Value) -> (Cluster, Api) {
+pub(super) async fn start_cluster(nodes: u64, more: Value) -> (Cluster, Api) {
     let (cluster, api) = super::start_cluster(nodes).await;
     api.set_rule(REALM, "collections", session_rules(more)).await;
     (cluster, api)
 }
 
-async fn sleep_seconds(seconds: u64) {
+pub(super) async fn sleep_seconds(seconds: u64) {
     sleep(Duration::from_secs(seconds)).await;
 }
 
-fn name_of(key: &str) -> String {
+pub(super) fn name_of(key: &str) -> String {
     item(ANN, &format!("sessions/{key}"))
 }
 
@@ -44,7 +44,7 @@ fn seconds_between(from: &Value, to: &Value) -> i64 {
 }
 
 impl Api {
-    async fn check_session(&self, key: &str) -> Value {
+    pub(super) async fn check_session(&self, key: &str) -> Value {
         self.ok(
             "LookupItem",
             json!({ "parent": REALM, "collection": "sessions", "key": key }),
@@ -52,21 +52,21 @@ impl Api {
         .await
     }
 
-    async fn slide(&self, key: &str) -> Value {
+    pub(super) async fn slide(&self, key: &str) -> Value {
         self.ok("SlideSession", slide_request(&self.check_session(key).await))
             .await
     }
 
-    async fn id_and_start(&self, key: &str) -> [Value; 2] {
+    pub(super) async fn id_and_start(&self, key: &str) -> [Value; 2] {
         let session = self.check_session(key).await["item"]["session"].take();
         [session["id"].clone(), session["startTime"].clone()]
     }
 
-    async fn session_keys(&self) -> String {
+    pub(super) async fn session_keys(&self) -> String {
         self.list(ANN, "sessions", "").await.join(" ").replace("=1", "")
     }
 
-    async fn put_token(&self, key: &str) -> Result<Value, String> {
+    pub(super) async fn put_token(&self, key: &str) -> Result<Value, String> {
         let request = json!({ "name": name_of(key), "json": "1", "sessionStamp": self.stamp(ANN).await });
         self.call("PutItem", request).await.map_err(|error| error.reason)
     }
@@ -309,6 +309,7 @@ async fn only_a_login_evicts_and_expired_sessions_go_first() {
     let (_cluster, api) = start_cluster(1, json!({ "itemsMax": 2, "evictOldest": true })).await;
     for key in ["c", "b", "a"] {
         api.log_in(ANN, key).await;
+        sleep_seconds(1).await;
     }
     assert_eq!(api.session_keys().await, "a b");
     api.ok("RotateSession", json!({ "name": name_of("b"), "newKey": "d" }))
@@ -318,12 +319,12 @@ async fn only_a_login_evicts_and_expired_sessions_go_first() {
     }
     assert_eq!(api.put_token("t3").await.unwrap_err(), "LIMIT_EXCEEDED");
     api.log_in(ANN, "e").await;
-    assert_eq!(api.session_keys().await, "a e t1 t2");
+    assert_eq!(api.session_keys().await, "d e t1 t2");
     api.ok("UpdateItem", json!({ "name": name_of("e"), "ttl": "0.001s" }))
         .await;
     api.put(ANN, "notes/tick", 1).await;
     api.log_in(ANN, "f").await;
-    assert_eq!(api.session_keys().await, "a f t1 t2");
+    assert_eq!(api.session_keys().await, "d f t1 t2");
 }
 
 #[tokio::test(start_paused = true)]
@@ -360,14 +361,15 @@ async fn each_session_expires_by_its_own_deadline_without_a_pass() {
     .await;
     // A cleanup of the whole account would need a deadline row for it.
     let stored = || [RowKind::Item, RowKind::SessionDue, RowKind::Due].map(|kind| count_rows(&cluster, kind));
-    assert_eq!(stored(), [1_004, 4, 0]);
+    // The rotated session has two more rows.
+    assert_eq!(stored(), [1_006, 4, 0]);
     api.ok(
         "PurgeAccount",
         json!({ "name": BOB, "context": { "reason": "asked" } }),
     )
     .await;
     eventually("the purge takes the key out of the index", async || {
-        stored() == [1_003, 3, 0]
+        stored() == [1_005, 3, 0]
     })
     .await;
     let etag = api.check_session("busy").await["item"]["etag"].take();
@@ -434,6 +436,11 @@ async fn a_bad_call_names_its_field() {
             "name",
         ),
         ("RotateSession", json!({ "name": name_of("a") }), "new_key"),
+        (
+            "RotateSession",
+            json!({ "name": name_of("a"), "newKey": "b", "firstKey": "k".repeat(2_000) }),
+            "first_key",
+        ),
         (
             "RotateSession",
             json!({ "name": name_of("a"), "newKey": "b", "json": "{" }),

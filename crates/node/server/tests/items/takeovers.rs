@@ -84,6 +84,46 @@ async fn a_first_password_ends_sessions_only_if_the_request_asks() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn adding_any_credential_can_end_the_other_sessions() {
+    let (_cluster, api) = start_cluster(1).await;
+    for credential in [
+        json!({ "recoveryCodes": { "codes": [{ "hash": fake_password_hash("code") }] } }),
+        json!({ "passkey": { "rawId": "AAECAwQFBgcICQoLDA0ODw==", "publicKey": "AAECAwQFBgcICQoLDA0ODw==" } }),
+        json!({ "totp": { "secret": "AAECAwQFBgcICQoLDA0ODxAREhM=" } }),
+    ] {
+        for key in ["stranger", "owner"] {
+            api.log_in(ANN, key).await;
+        }
+        let add = json!({ "name": ANN, "credential": credential, "keptSession": required_session("owner"), "endSessions": true });
+        api.ok("AddCredential", add).await;
+        assert!(api.has_session(ANN, "owner").await && !api.has_session(ANN, "stranger").await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unlinking_a_social_login_keeps_the_session_that_asks() {
+    let (_cluster, api) = start_cluster(1).await;
+    let social = json!({ "kind": "IDENTIFIER_KIND_EXTERNAL", "issuer": "https://id.example", "value": "7" });
+    api.ok(
+        "ChangeIdentifiers",
+        json!({ "name": ANN, "changes": [{ "add": social }] }),
+    )
+    .await;
+    for key in ["stranger", "owner"] {
+        api.log_in(ANN, key).await;
+    }
+    let unlink =
+        |key| json!({ "name": ANN, "changes": [{ "remove": social }], "keptSession": required_session(key) });
+    assert_eq!(
+        api.fails("ChangeIdentifiers", unlink("never")).await,
+        "ITEM_NOT_FOUND"
+    );
+    assert!(api.has_session(ANN, "stranger").await);
+    api.ok("ChangeIdentifiers", unlink("owner")).await;
+    assert!(api.has_session(ANN, "owner").await && !api.has_session(ANN, "stranger").await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hold_shows_ended_sessions_before_and_after_their_rows_go() {
     let (_cluster, api) = start_cluster(1).await;
     for (name, key) in [(ANN, "a"), (ANN, "b"), (ANN, "c"), (BOB, "bob")] {

@@ -195,6 +195,55 @@ async fn a_login_with_a_session_needs_the_role_of_its_collection_even_to_count()
 }
 
 #[tokio::test]
+async fn an_application_changes_a_session_only_if_the_collection_names_its_role() {
+    let (_secured, [ops, shop, ..]) = start_with_roles().await;
+    let application = json!([{ "caller": "shop", "realm": SHOP, "roles": ["ROLE_APPLICATION"] }]);
+    set_access(&ops, json!({ "realmRules": application })).await;
+    let collections = json!({
+        "default": { "sessions": true, "defaultTtl": "600s" },
+        "named": { "sessions": true, "defaultTtl": "600s", "writeRoles": ["ROLE_APPLICATION", "ROLE_LOGIN"] },
+    });
+    ops.set_rule(SHOP, "collections", collections).await;
+    // Writing the rules back as they were read must not name the default roles.
+    let read = ops.ok("GetRealm", json!({ "name": SHOP })).await["realm"]["config"]["collections"].take();
+    ops.set_rule(SHOP, "collections", read).await;
+    let ann = ops.account(SHOP, "ann").await;
+    let stamp = ops.ok("GetLoginRecord", json!({ "name": ann })).await["sessionStamp"].take();
+    for (collection, refusal) in [("default", Some("ROLE_MISSING")), ("named", None)] {
+        let name = item(&ann, &format!("{collection}/k"));
+        ops.ok(
+            "PutItem",
+            json!({ "name": name, "json": "1", "sessionStamp": stamp }),
+        )
+        .await;
+        let write = json!({ "collection": collection, "key": "k", "json": "2" });
+        for (verb, request) in [
+            ("UpdateItem", json!({ "name": name, "json": "2" })),
+            ("UpdateItem", json!({ "name": name, "ttl": "900s" })),
+            ("PutItem", json!({ "name": name, "json": "2" })),
+            ("IncrementItem", json!({ "name": name, "delta": 1 })),
+            ("Transact", json!({ "name": ann, "writes": [write] })),
+        ] {
+            let reason = shop.call(verb, request).await.err().map(|error| error.reason);
+            assert_eq!(reason.as_deref(), refusal, "{verb} in {collection}");
+        }
+        let check = shop
+            .ok(
+                "LookupItem",
+                json!({ "parent": SHOP, "collection": collection, "key": "k" }),
+            )
+            .await;
+        shop.ok(
+            "SlideSession",
+            json!({ "name": name, "etag": check["item"]["etag"], "checkTime": check["checkTime"] }),
+        )
+        .await;
+        let end = json!({ "parent": format!("{ann}/collections/{collection}"), "sessionId": check["item"]["session"]["id"] });
+        assert_eq!(shop.ok("EndSession", end).await["ended"], true);
+    }
+}
+
+#[tokio::test]
 async fn a_transaction_is_no_way_around_the_roles_for_new_accounts_and_the_realms_items() {
     let (_secured, [ops, shop, ..]) = start_with_roles().await;
     let support = json!([{ "caller": "shop", "realm": SHOP, "roles": ["ROLE_SUPPORT"] }]);

@@ -119,7 +119,9 @@ pub(super) fn transaction_part_error(part: u32, refusal: &Refusal, operation: &O
 
 /// Names the field of the request that a refusal is about.
 fn with_field_path(field: &str, mut problem: Problem) -> Problem {
-    problem.message = format!("{field}: {}", problem.message);
+    if !problem.message.starts_with(&format!("{field}: ")) {
+        problem.message = format!("{field}: {}", problem.message);
+    }
     problem.fact(FIELD_PATH_METADATA_KEY, field)
 }
 

@@ -256,6 +256,11 @@ fn limits_blame_the_field_that_exceeds_them() {
         field("attributes", Operation::Update(Update::default())),
         "set_attributes"
     );
+    let said = Problem::refused(&limit("identifiers"), &changes).message;
+    assert_eq!(
+        said,
+        "changes: at most 1 identifiers allowed, but this request would result in 2"
+    );
     assert_eq!(field("identifiers", changes), "changes");
 }
 

@@ -73,9 +73,7 @@ fn parse_size_error(said: &str) -> Problem {
 }
 
 fn message_size_error(description: String) -> Problem {
-    Problem::new(Reason::LimitExceeded, format!("{MESSAGE}: {description}"))
-        .violation(MESSAGE, description)
-        .fact("what", "message_bytes")
+    Problem::over_limit(MESSAGE, description).fact("what", "message_bytes")
 }
 
 fn number_after(text: &str, before: &str) -> Option<u64> {

@@ -340,6 +340,7 @@ impl Mutation {
             request_id: id.to_string(),
             context: context_with_reason(id),
             read_mask: None,
+            kept_session: None,
         };
         Mutation {
             request_id: id,

@@ -7,6 +7,7 @@ use holdfast_types::{ItemValue, RealmId, Rejection, SessionId};
 use super::single_step_transaction;
 use crate::convert::check::Check;
 use crate::convert::mutations::WriteRequest;
+use crate::convert::read_mask::read_mask;
 use crate::convert::time;
 use crate::v1;
 
@@ -31,25 +32,32 @@ pub fn rotate_session(message: v1::RotateSessionRequest) -> Result<WriteRequest,
     let mut check = Check::new();
     let named = check.item_name("name", &message.name);
     check.check_item_key("new_key", &message.new_key);
+    let first_key = Some(message.first_key).filter(|key| !key.is_empty());
+    if let Some(key) = &first_key {
+        check.check_item_key("first_key", key);
+    }
+    let mask = read_mask(&mut check, message.read_mask);
     let action = ItemAction::Session(SessionAction::Rotate {
         key: message.new_key,
+        first_key,
         value: message.value.map(|value| match value {
             Value::Data(data) => ItemValue::Data(data),
             Value::Json(text) => ItemValue::Json(text),
         }),
     });
-    single_step_transaction(
+    let request = single_step_transaction(
         check,
         named,
         ItemCondition::Any,
         action,
         &message.request_id,
         None,
-    )
+    )?;
+    Ok(WriteRequest { mask, ..request })
 }
 
 /// Parses an `EndSession` request, which has only the session's ID. The leader later scans the
-/// collection to fill in the session's key and revision.
+/// collection to fill in the session's key.
 pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejection> {
     let mut check = Check::new();
     let named = check.collection_name("parent", &message.parent);
@@ -57,7 +65,6 @@ pub fn end_session(message: v1::EndSessionRequest) -> Result<WriteRequest, Rejec
     let action = ItemAction::Session(SessionAction::End {
         id: SessionId::parse(&message.session_id),
         key: None,
-        revision: 0,
     });
     single_step_transaction(
         check,
