@@ -120,6 +120,13 @@ def test_each_wrong_guess_counts_until_the_lockout(holdfast: Client) -> None:
     assert web.finish(token, right, 1) is None
 
 
+def test_a_factor_that_the_store_lacks_resets_the_failures(holdfast: Client) -> None:
+    record = holdfast.logins.pending(pend(holdfast))
+    assert record and holdfast.logins.failed(record, "sms").activity.second_factor_failures == 1
+    begun = holdfast.sessions("web").begin(record, "sms", 1, second_factor_verified=True)
+    assert begun.login.activity.second_factor_failures == 0
+
+
 def test_a_check_can_be_a_coroutine(holdfast: Client, holdfast_config: Config) -> None:
     token = pend(holdfast)
 

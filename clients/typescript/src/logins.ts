@@ -36,6 +36,8 @@ export interface LoginOptions extends Options {
 export interface OtherFactors {
   /** The caller has just verified a first factor, as in a form with a password and a code. */
   firstFactorVerified?: boolean;
+  /** The caller has verified a second factor that Holdfast does not store, such as an SMS code. */
+  secondFactorVerified?: boolean;
   /** Why this login needs no second factor, such as `trusted_device`. */
   secondFactorWaiver?: string;
 }
@@ -148,9 +150,10 @@ export class Logins {
     proof: Proof | string,
     given: RecordLoginOptions = {},
   ): Promise<LoginOutcome> {
-    const { firstFactorVerified, secondFactorWaiver, time, isPast, ...options } = given;
+    const { time, isPast, ...rest } = given;
+    const [login, options] = this.#login(who, rest);
     const request = {
-      ...this.#login(who, { firstFactorVerified, secondFactorWaiver }),
+      ...login,
       ...proofOf(proof),
       result: v1.LoginResult.SUCCESS,
       time: time && timestampFromDate(time),
@@ -169,11 +172,11 @@ export class Logins {
     given: CompleteLoginOptions = {},
   ): Promise<CompletedLogin> {
     const { password, sessionStamp, ttlMs, expireTime, ...rest } = given;
-    const { firstFactorVerified, secondFactorWaiver, ...options } = rest;
+    const [login, options] = this.#login(who, rest);
     const { method, used } = proofOf(proof);
     const expiry = expiryOf({ ttlMs, expireTime });
     const request = {
-      ...this.#login(who, { firstFactorVerified, secondFactorWaiver }),
+      ...login,
       result: v1.LoginResult.SUCCESS,
       method,
       ...(used?.case === "password"
@@ -193,22 +196,24 @@ export class Logins {
   async failed(
     who: string | LoginRecord,
     method: string,
-    { firstFactorVerified, ...options }: Options & Pick<OtherFactors, "firstFactorVerified"> = {},
+    given: Options & Pick<OtherFactors, "firstFactorVerified"> = {},
   ): Promise<LoginOutcome> {
-    const login = this.#login(who, { firstFactorVerified });
+    const [login, options] = this.#login(who, given);
     const request = { ...login, method, result: v1.LoginResult.FAILURE };
     return outcomeOf(await this.#client.call(recordLogin, request, options));
   }
 
-  /** The fields that name the account of a login, and its other factors. */
-  #login(who: string | LoginRecord, { firstFactorVerified, secondFactorWaiver }: OtherFactors) {
+  /** The fields for the account and the other factors of a login, and the remaining options. */
+  #login(who: string | LoginRecord, given: Options & OtherFactors) {
+    const { firstFactorVerified, secondFactorVerified, secondFactorWaiver, ...options } = given;
     const [id, pending] = typeof who === "object" ? [who.accountId, who.pendingLogin] : [who];
     const verified = firstFactorVerified
       ? ({ case: "firstFactorVerified", value: firstFactorVerified } as const)
       : undefined;
     const first = pending ? ({ case: "pendingLogin", value: pending.text() } as const) : verified;
-    const otherFactors = first || secondFactorWaiver ? { first, secondFactorWaiver } : undefined;
-    return { name: this.#client.name(id), otherFactors };
+    const other = { first, secondFactorVerified, secondFactorWaiver };
+    const otherFactors = Object.values(other).some(Boolean) ? other : undefined;
+    return [{ name: this.#client.name(id), otherFactors }, options] as const;
   }
 
   async #find(

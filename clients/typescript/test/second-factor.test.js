@@ -101,6 +101,14 @@ test("each wrong guess counts until the lockout", async (t) => {
   assert.equal(await web.finish(token, right, 1), undefined);
 });
 
+test("a factor that the store lacks resets the failures", async (t) => {
+  const { logins, web, pend } = await start(t);
+  const record = (await logins.pending(await pend())) ?? assert.fail();
+  assert.equal((await logins.failed(record, "sms")).activity.secondFactorFailures, 1);
+  const { login } = await web.begin(record, "sms", 1, { secondFactorVerified: true });
+  assert.equal(login.activity.secondFactorFailures, 0);
+});
+
 test("only a passkey that is a second factor requires one", async (t) => {
   const { client, read } = await start(t);
   await client.accounts.create({ id: "bob" });

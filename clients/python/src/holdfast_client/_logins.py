@@ -43,8 +43,9 @@ class AsyncLogins(Typed):
 
     A login's `id` is that of its account, or its login record. If the account requires a second
     factor, a login fails with SECOND_FACTOR_REQUIRED unless it has that factor's proof, and one of
-    `password`, `first_factor_verified` and a record from `pending`. A `second_factor_waiver` says
-    why the login needs none, such as `trusted_device`.
+    `password`, `first_factor_verified` and a record from `pending`. `second_factor_verified` stands
+    for a proof that Holdfast does not store, such as an SMS code. A `second_factor_waiver` says why
+    the login needs none, such as `trusted_device`.
     """
 
     async def find(self, typed: str, **options: Unpack[LoginOptions]) -> LoginRecord | None:
@@ -124,6 +125,7 @@ class AsyncLogins(Typed):
         proof: Proof | str,
         *,
         first_factor_verified: bool = False,
+        second_factor_verified: bool = False,
         second_factor_waiver: str = "",
         time: datetime | None = None,
         is_past: bool = False,
@@ -139,7 +141,7 @@ class AsyncLogins(Typed):
             result=v1.LOGIN_RESULT_SUCCESS,
             time=zoned("time", time),
             is_past=is_past,
-            **self._login(id, first_factor_verified, second_factor_waiver),
+            **self._login(id, first_factor_verified, second_factor_verified, second_factor_waiver),
             **_fields_of(proof),
         )
         return await self._record(request, options)
@@ -157,6 +159,7 @@ class AsyncLogins(Typed):
         expire_time: datetime | None = None,
         session_stamp: str = "",
         first_factor_verified: bool = False,
+        second_factor_verified: bool = False,
         second_factor_waiver: str = "",
         **options: Unpack[Options],
     ) -> CompletedLogin:
@@ -171,7 +174,7 @@ class AsyncLogins(Typed):
         request = v1.CompleteLoginRequest(
             result=v1.LOGIN_RESULT_SUCCESS,
             session=v1.LoginSession(collection=collection, key=key_of(key), **session),
-            **self._login(id, first_factor_verified, second_factor_waiver),
+            **self._login(id, first_factor_verified, second_factor_verified, second_factor_waiver),
             **beside | _fields_of(proof),
         )
         response = await self._client.call(request, **options)
@@ -194,19 +197,21 @@ class AsyncLogins(Typed):
 
         It is a second factor's with `first_factor_verified`, or with a record from `pending`.
         """
-        login = self._login(id, first_factor_verified, "")
+        login = self._login(id, first_factor_verified)
         request = v1.RecordLoginRequest(result=v1.LOGIN_RESULT_FAILURE, method=method, **login)
         return await self._record(request, options)
 
-    def _login(self, who: str | LoginRecord, is_verified: bool, waiver: str) -> dict[str, Any]:
+    def _login(
+        self, who: str | LoginRecord, has_first: bool, has_second: bool = False, waiver: str = ""
+    ) -> dict[str, Any]:
         """The fields that name the account of a login, and its other factors."""
         id, pending = (
             (who.account_id, who.pending_login) if isinstance(who, LoginRecord) else (who, None)
         )
-        other = v1.OtherFactors(second_factor_waiver=waiver)
+        other = v1.OtherFactors(second_factor_verified=has_second, second_factor_waiver=waiver)
         if pending:
             other.pending_login = pending.text()
-        elif is_verified:
+        elif has_first:
             other.first_factor_verified = True
         return {"name": self._client.name(id), "other_factors": other if other.ByteSize() else None}
 

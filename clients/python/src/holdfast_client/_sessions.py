@@ -1,5 +1,6 @@
 """Sessions that the store ends. The library makes each token, and sends only its hash."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
@@ -89,6 +90,7 @@ class AsyncSessions(Typed):
         password: StoredCredential[Password] | None = None,
         ttl: timedelta | None = None,
         first_factor_verified: bool = False,
+        second_factor_verified: bool = False,
         second_factor_waiver: str = "",
         **options: Unpack[Options],
     ) -> BegunSession:
@@ -110,6 +112,7 @@ class AsyncSessions(Typed):
             ttl=ttl,
             session_stamp=record.session_stamp,
             first_factor_verified=first_factor_verified,
+            second_factor_verified=second_factor_verified,
             second_factor_waiver=second_factor_waiver,
             **options,
         )
@@ -150,7 +153,9 @@ class AsyncSessions(Typed):
         return None
 
     async def _count_guess(self, record: LoginRecord) -> None:
-        await unless(found(self._client.logins.failed(record, "second_factor")), *_LOGIN_ENDED)
+        failure = found(self._client.logins.failed(record, "second_factor"))
+        # A guesser could hang up to cancel the task, and so keep the guess from being counted.
+        await asyncio.shield(unless(failure, *_LOGIN_ENDED))
 
     async def check(
         self,
