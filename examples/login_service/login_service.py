@@ -32,6 +32,8 @@ SPENT = ("CREDENTIAL_USED", "CREDENTIAL_NOT_FOUND", "ETAG_MISMATCH")
 REFUSED = (*GONE, *CLOSED, *SPENT)
 # Why an account gets no code for an address.
 NO_CODE = ("IDENTIFIER_NOT_FOUND", "IDENTIFIER_SPELLING_DIFFERS", "STATE_FORBIDS")
+# Restrictions that are no bans.
+NO_BANS = {"login_failures", "credentials_outdated"}
 BAD_INPUT = (AttributeError, LookupError, TypeError, ValueError, WebAuthnException)
 # The service's own account has the challenges of people who are not known yet.
 OWN_ACCOUNT = "login-service"
@@ -110,12 +112,9 @@ def admit(record: Json, method: str, used: Json | None, pending: str = "") -> Js
         raise CallError(*FAILED)
     login = {"name": record["name"], "method": method}
     stamp = {"sessionStamp": record["sessionStamp"]}
+    is_first = used is not None and used.keys() <= {"password"}
     with unless(*REFUSED):
-        if (
-            record["secondFactorRequired"]
-            and used is not None
-            and used.keys() <= {"password"}
-        ):
+        if is_first and record["secondFactorRequired"]:
             begun = call("CredentialService/BeginLogin", **login, **stamp)
             return {"pending_login": begun["pendingLogin"]}
         token = secrets.token_urlsafe(32)
@@ -138,11 +137,8 @@ def create_account(**account: object) -> str:
 
 def create_code(account: str, email: str, purpose: str, **more: Json) -> Json:
     """Returns a code, which also names its account, and the address to mail it to."""
-    use = {
-        "identifier": {"kind": EMAIL, "value": email},
-        "method": "email_link",
-        **more,
-    }
+    identifier = {"kind": EMAIL, "value": email}
+    use = {"identifier": identifier, "method": "email_link", **more}
     rpc = "IdentifierService/CreateVerificationCode"
     new = change(rpc, name=account, purpose=f"CODE_PURPOSE_{purpose}", **use)
     code = f"{new['code']}-{account.rpartition('/')[2]}"
@@ -168,12 +164,13 @@ class LoginService(BaseHTTPRequestHandler):
             account = create_account(displayName=name, identifiers=own)
             return create_code(account, email, "SET_PASSWORD")
         record = find_login(identifier=email, identifierKind=EMAIL)
-        state = record.get("state", "").removeprefix("ACCOUNT_STATE_")
+        bans = {one["code"] for one in record.get("restrictions", [])} - NO_BANS
         proof = record.get("matchedIdentifier", {}).get("verification", {})
         is_verified = proof.get("state") == "VERIFICATION_STATE_VERIFIED"
-        if state and (state != "SUSPENDED" or is_verified):
+        if "name" in record and (is_verified or not bans):
+            is_deleted = record["state"] == "ACCOUNT_STATE_PENDING_DELETION"
             with unless(*NO_CODE):
-                purpose = "RETURN" if state == "PENDING_DELETION" else "SET_PASSWORD"
+                purpose = "RETURN" if is_deleted else "SET_PASSWORD"
                 return create_code(record["name"], email, purpose)
         # This code moves the address to a new account, unless another one has verified it.
         return create_code(create_account(displayName=name), email, "RETURN")

@@ -230,6 +230,12 @@ class PeopleWhoReturn(unittest.TestCase):
         change("LifecycleService/AddRestriction", name=banned, code="fraud")
         self.assertNotEqual(self.come_back(email), banned)
 
+    def test_a_lockout_does_not_cost_an_unverified_owner_the_account(self) -> None:
+        account, email = person(False)
+        change("LifecycleService/AddRestriction", name=account, code="login_failures")
+        stored = post("set_password", code=sign_up(email), password=RIGHT)
+        self.assertEqual(stored["account"], account)
+
     def test_a_banned_owner_stays_banned(self) -> None:
         account, email = person()
         change("LifecycleService/AddRestriction", name=account, code="fraud")
