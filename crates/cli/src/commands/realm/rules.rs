@@ -298,7 +298,7 @@ mod tests {
         };
         let differences = diff_rules(&to_json(&there), &here);
         let (config, paths) = build_update(&differences).unwrap();
-        assert_eq!(paths.len(), 15, "all but the request window: {paths:?}");
+        assert_eq!(paths.len(), 19, "all but the request window: {paths:?}");
         assert_eq!(
             v1::RealmConfig {
                 request_window: here.request_window,
