@@ -218,6 +218,15 @@ impl ScriptRunner {
         | Outcome::Refused { account, .. }
         | Outcome::Transacted { account, .. }) = &plan.outcome;
         for event in &plan.events {
+            if let Some(login) = &event.login {
+                let factor = if login.is_second_factor {
+                    " as second factor"
+                } else {
+                    ""
+                };
+                out.push(format!("  event: {:?} with {}{factor}", event.kind, login.method));
+                continue;
+            }
             let kinds: Vec<_> = event.identifier_kinds.iter().map(|kind| kind.name()).collect();
             let whose = match event.account == *account {
                 true => String::new(),
@@ -408,6 +417,7 @@ impl ScriptRunner {
             "case" => config.email_local_part_case_insensitive = value == "insensitive",
             "failures" => config.login_failures_max = value.parse().unwrap(),
             "lockout" => config.login_lockout_ms = parse_duration(value),
+            "events" => config.login_events = value == "yes",
             "displace" => config.displace_unverified = value == "yes",
             "unverified" => {
                 config.unverified = match value {
