@@ -11,8 +11,8 @@ pub enum Mode {
     /// Reject the line.
     #[default]
     Create,
-    /// Replace the account by the line. Everything that the line lacks is removed. For restrictions,
-    /// that needs --lift-restrictions.
+    /// Replace the account by the line. Everything that the line lacks is removed. For
+    /// restrictions, that needs --lift-restrictions.
     Upsert,
     /// Leave the account unchanged.
     Skip,

@@ -102,7 +102,7 @@ pub(super) fn declared_collection<'f>(
 }
 
 /// The result of [`read_item`].
-pub struct ReadItem {
+pub(crate) struct ReadItem {
     found: Found<Option<Item>>,
     /// Whether a unique key has led to an account that is banned or deleted.
     is_inactive: bool,

@@ -1,6 +1,6 @@
 //! Deletes the free text about erased people from the change log and the audit log: reasons, the
-//! codes of restrictions, the keys of items, and audited requests. Who did what and when stays. Their login events are
-//! deleted whole.
+//! codes of restrictions, the keys of items, and audited requests. Who did what and when stays.
+//! Their login events are deleted whole.
 //!
 //! The logs are scanned, and each account with such text is looked up. So no list of erased
 //! accounts is needed. The scan also finds what was written after a purge or about a merged
