@@ -22,7 +22,7 @@ use holdfast_wire::status::{OutcomeView, Problem, Reason};
 use crate::Calls;
 use crate::call::Call;
 
-/// The rows that this node has applied. On the leader, they include each write that it has answered.
+/// The rows that this node has applied. On the leader, they include each answered write.
 pub const APPLIED: Freshness = Freshness {
     mode: ReadMode::Stale(None),
     at_least: None,

@@ -94,13 +94,19 @@ impl DigestInput {
                 self.put_expiry(*expiry);
             }
             ItemAction::Clear => self.put_tag(6),
+            ItemAction::Session(action) => self.put_session_action(action),
+        }
+    }
+
+    fn put_session_action(&mut self, action: &SessionAction) {
+        match action {
             // A slide and a trim write no request record, so this digest is never stored.
-            ItemAction::Session(SessionAction::Slide(_) | SessionAction::Trim { .. }) => self.put_tag(11),
-            ItemAction::Session(SessionAction::Rotate {
+            SessionAction::Slide(_) | SessionAction::Trim { .. } => self.put_tag(11),
+            SessionAction::Rotate {
                 key,
                 first_key,
                 value,
-            }) => {
+            } => {
                 self.put_extension_fields(first_key.is_some(), |hash| {
                     hash.put_option(first_key.as_deref(), Self::put_text)
                 });
@@ -110,7 +116,7 @@ impl DigestInput {
             }
             // Hash only the session's ID. The key comes from the leader's scan for the session,
             // and may differ in a retry.
-            ItemAction::Session(SessionAction::End { id, .. }) => {
+            SessionAction::End { id, .. } => {
                 self.put_tag(13);
                 self.put_option(id.as_ref(), |hash, id| hash.put_bytes(&id.0));
             }

@@ -1,9 +1,8 @@
 //! Makes room for a new session in a full collection.
 //!
 //! If the limit is small, the inventory lists the sessions of logins, and a login evicts from that
-//! list. Any other session can be found only by a scan. So a request that such sessions may stand in
-//! the way of is rejected. The leader then makes a [`SessionSurvey`], trims the collection, and
-//! repeats the request.
+//! list. Any other session can be found only by a scan. So a request that such sessions may block
+//! is rejected. The leader then makes a [`SessionSurvey`], trims the collection, and repeats it.
 //!
 //! Only logins evict sessions. Services also store other items there, such as one-time tokens, and
 //! an attacker who can request those must not be able to log anyone out.

@@ -75,11 +75,8 @@ pub(crate) fn transact<'a, V: View>(
         progress.rewritten_bytes as usize,
     )?;
     progress.done.revision = draft.inventory(&parties[0].id).revision;
-    let has_feed = |step: &ItemStep| draft.ctx.realm.config.collections[&step.place.collection].feed;
-    progress.done.is_all_announced = parties.iter().any(|party| party.id.is_realm())
-        && transaction
-            .all_steps()
-            .all(|step| step.action == ItemAction::Keep || has_feed(step));
+    progress.done.is_all_announced =
+        parties.iter().any(|party| party.id.is_realm()) && has_only_writes_with_feed(draft, transaction);
     let creation = parties
         .iter()
         .find_map(|party| Some((party, party.transaction.create.as_deref()?)));
@@ -110,6 +107,14 @@ pub(crate) fn transact<'a, V: View>(
         refusal: progress.refusal,
         ..effect
     })
+}
+
+/// Whether each write of the transaction appears in the change feed.
+fn has_only_writes_with_feed<V: View>(draft: &PlanDraft<'_, V>, transaction: &Transaction) -> bool {
+    let has_feed = |step: &ItemStep| draft.ctx.realm.config.collections[&step.place.collection].feed;
+    transaction
+        .all_steps()
+        .all(|step| step.action == ItemAction::Keep || has_feed(step))
 }
 
 /// Splits a transaction into one part for each of its accounts. There is at least one.

@@ -28,7 +28,7 @@ pub struct Transaction {
     pub by_key: bool,
     /// The per-account parts of a multi-account transaction. The other fields are empty then.
     pub parts: Vec<Part>,
-    /// Whether the leader has run [`SessionAction::Trim`] for the collections that get new sessions.
+    /// Whether the leader has run [`SessionAction::Trim`] where the new sessions go.
     /// Only then does their limit refuse the request.
     pub is_trimmed: bool,
 }

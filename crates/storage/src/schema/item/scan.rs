@@ -158,8 +158,8 @@ fn decode_scanned_item(
 }
 
 /// Runs one step of a scan of `collection`, whose item key is ignored. It passes each row's key and
-/// item to `visit`, until that breaks. Returns the position after which the next step begins, unless
-/// this was the last.
+/// item to `visit`, until that breaks. Returns the position after which the next step begins,
+/// unless this was the last.
 pub fn visit_collection(
     view: &dyn View,
     (keys, realm): (&Keyring, &Realm),
