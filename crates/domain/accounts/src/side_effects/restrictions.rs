@@ -15,7 +15,10 @@ pub(crate) fn refuse_unnamed_liftings<V: View>(
     effect: &AccountEffect,
 ) -> OpResult<(), V> {
     for (account, code) in weakened_restrictions(draft, effect) {
-        if !draft.has_feature(Feature::NamedLiftings) || planted!("ban-weakened-unasked") {
+        if !draft.has_feature(Feature::NamedLiftings)
+            || planted!("ban-weakened-unasked")
+            || planted!("restriction-shortened")
+        {
             break;
         }
         let part = part_of_account(draft, &account)?;
