@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests and their helpers may panic")]
 
+mod intruder;
 mod limits;
 mod normalizer;
 mod phones;
