@@ -5,8 +5,8 @@ mod losses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_types::{
-    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, IdentifierKind, Item,
-    LoginActivity, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
+    Account, AccountId, CanonicalIdentifier, Credential, Erasure, ExpectedRowState, Feature, IdentifierKind,
+    Item, LoginActivity, Millis, Refusal, Rejection, RequestId, Stamp, Usage, UsageOwner,
 };
 
 use crate::check::Check;
@@ -167,6 +167,11 @@ impl<'a, V: View> PlanDraft<'a, V> {
             taken: Vec::new(),
             credentials_ignored: 0,
         }
+    }
+
+    /// Whether the cluster has this feature, which it does once the upgrade is final.
+    pub(crate) fn has_feature(&self, feature: Feature) -> bool {
+        feature.is_available_at(self.view.feature_level())
     }
 
     /// Reads a stored row, or `None`, and adds a guard for it to the plan.

@@ -28,7 +28,7 @@ pub enum Feature {
     TokenReuse,
     /// Events for logins and the end of sessions.
     LoginEvents,
-    /// The rules `second_factor_failures_max` of realms, and `tokens` of collections.
+    /// The rule `tokens` of collections.
     LoginRules,
     /// Request records with the refusals of this release.
     NewRefusals,

@@ -120,8 +120,18 @@ impl<'a> Check<'a> {
                 expiry,
                 restored,
                 stamp,
+                waiver,
                 ..
             } => {
+                if let Some(why) = waiver {
+                    let field = step.path.field("second_factor_waiver");
+                    self.require(
+                        super::is_valid_name(why, "_"),
+                        &field,
+                        super::INVALID_NAME_MESSAGE,
+                    );
+                    self.require(stamp.is_some(), &field, "can be set only with `session_stamp`");
+                }
                 if stamp.is_some() {
                     let field = fmt::from_fn(|f| f.write_str(&step.path.field("session_stamp")));
                     self.require_session_collection(&step.place, field);

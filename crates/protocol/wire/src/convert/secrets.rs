@@ -76,6 +76,7 @@ pub(super) fn read_imported_secrets(
         last_success: attempt("secrets.activity.last_success.time", activity.last_success),
         last_failure: attempt("secrets.activity.last_failure.time", activity.last_failure),
         failures: activity.failures_since_success,
+        second_factor_failures: activity.second_factor_failures,
         ..LoginActivity::default()
     };
     let decisions = message.consents.into_iter().enumerate().filter_map(|(at, one)| {

@@ -47,6 +47,7 @@ pub fn put_item(message: v1::PutItemRequest) -> Result<WriteRequest, Rejection> 
         expiry: read_expiry(&mut check, StepPath::Alone, message.ttl, message.expire_time),
         restored: restored.and_then(|time| time::read_timestamp_ms(&mut check, "restored_update_time", time)),
         stamp: read_session_stamp(&mut check, StepPath::Alone, &message.session_stamp),
+        waiver: Some(message.second_factor_waiver).filter(|why| !why.is_empty()),
         is_login: false,
     };
     single_step_transaction(
@@ -190,6 +191,7 @@ pub(super) fn read_login_session(check: &mut Check, message: v1::LoginSession) -
             expiry: read_expiry(check, path, message.ttl, message.expire_time),
             restored: None,
             stamp: read_session_stamp(check, path, &message.session_stamp),
+            waiver: None,
             is_login: false,
         },
     };
