@@ -180,10 +180,6 @@ pub fn all(view: &dyn View) -> impl Iterator<Item = Result<Versioned<Realm>, Eng
 
 /// Encodes the record of a realm.
 pub fn encode(realm: &Realm) -> Bytes {
-    let config = &realm.config;
-    // Search indexes and the rule for failed logins are stored only if they differ from these
-    // defaults.
-    let unset = RealmConfig::default();
     encode_message(&proto::Realm {
         id: realm.id.as_str().to_owned(),
         number: realm.number.0,
@@ -196,51 +192,7 @@ pub fn encode(realm: &Realm) -> Bytes {
                 key: Bytes::copy_from_slice(&key.key),
             })
             .collect(),
-        config: Some(proto::RealmConfig {
-            quarantine_ms: config.quarantine_ms,
-            deletion_grace_ms: config.deletion_grace_ms,
-            request_window_ms: config.request_window_ms,
-            max_record_bytes: config.max_record_bytes,
-            unverified: match config.unverified {
-                UnverifiedPolicy::LookupAndHold => proto::UnverifiedPolicy::LookupAndHold,
-                UnverifiedPolicy::HoldOnly => proto::UnverifiedPolicy::HoldOnly,
-            }
-            .into(),
-            email_local_part_case_insensitive: config.email_local_part_case_insensitive,
-            default_phone_region: config.default_phone_region.clone(),
-            change_retention_ms: Some(config.change_retention_ms),
-            change_log_bytes_max: Some(config.change_log_bytes_max),
-            login_events: config.login_events,
-            login_event_retention_ms: Some(config.login_event_retention_ms)
-                .filter(|ms| *ms != unset.login_event_retention_ms),
-            login_event_bytes_max: Some(config.login_event_bytes_max)
-                .filter(|max| *max != unset.login_event_bytes_max),
-            displace_unverified: config.displace_unverified,
-            search: (config.search != SearchIndexes::default())
-                .then(|| search_indexes_to_proto(&config.search)),
-            login_failures_max: config.login_failures_max,
-            second_factor_failures_max: Some(config.second_factor_failures_max)
-                .filter(|max| *max != unset.second_factor_failures_max),
-            login_lockout_ms: Some(config.login_lockout_ms).filter(|ms| *ms != unset.login_lockout_ms),
-            quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
-                .then(|| quarantines_to_proto(&config.quarantine_by_kind_ms)),
-            passkey_counter_may_reset: config.passkey_counter_may_reset,
-            username_issuer: config.username_issuer.clone(),
-            mirror: config.mirror.clone().map(mirror_to_proto),
-            collections: config
-                .collections
-                .iter()
-                .map(|(name, one)| (name.clone(), collection::to_proto(one)))
-                .collect(),
-            share: (config.share != Share::default()).then(|| collection::share_to_proto(config.share)),
-            caller_shares: config
-                .caller_shares
-                .iter()
-                .map(|(name, one)| (name.clone(), collection::share_to_proto(*one)))
-                .collect(),
-            purposes: consent::purposes_to_proto(&config.purposes),
-            retention: retaining::rules_to_proto(&config.retention),
-        }),
+        config: Some(rules_to_proto(&realm.config)),
         deletion: realm.deletion.map(account::deletion_to_proto),
         session_seed: match realm.session_seed == [0; 16] {
             true => Bytes::new(),
@@ -256,6 +208,55 @@ pub fn encode(realm: &Realm) -> Bytes {
     })
 }
 
+fn rules_to_proto(config: &RealmConfig) -> proto::RealmConfig {
+    // Newer rules are stored only if they differ from these defaults.
+    let unset = RealmConfig::default();
+    proto::RealmConfig {
+        quarantine_ms: config.quarantine_ms,
+        deletion_grace_ms: config.deletion_grace_ms,
+        request_window_ms: config.request_window_ms,
+        max_record_bytes: config.max_record_bytes,
+        unverified: match config.unverified {
+            UnverifiedPolicy::LookupAndHold => proto::UnverifiedPolicy::LookupAndHold,
+            UnverifiedPolicy::HoldOnly => proto::UnverifiedPolicy::HoldOnly,
+        }
+        .into(),
+        email_local_part_case_insensitive: config.email_local_part_case_insensitive,
+        default_phone_region: config.default_phone_region.clone(),
+        change_retention_ms: Some(config.change_retention_ms),
+        change_log_bytes_max: Some(config.change_log_bytes_max),
+        login_events: config.login_events,
+        login_event_retention_ms: Some(config.login_event_retention_ms)
+            .filter(|ms| *ms != unset.login_event_retention_ms),
+        login_event_bytes_max: Some(config.login_event_bytes_max)
+            .filter(|max| *max != unset.login_event_bytes_max),
+        displace_unverified: config.displace_unverified,
+        search: (config.search != SearchIndexes::default()).then(|| search_indexes_to_proto(&config.search)),
+        login_failures_max: config.login_failures_max,
+        second_factor_failures_max: Some(config.second_factor_failures_max)
+            .filter(|max| *max != unset.second_factor_failures_max),
+        login_lockout_ms: Some(config.login_lockout_ms).filter(|ms| *ms != unset.login_lockout_ms),
+        quarantine_by_kind: (config.quarantine_by_kind_ms != unset.quarantine_by_kind_ms)
+            .then(|| quarantines_to_proto(&config.quarantine_by_kind_ms)),
+        passkey_counter_may_reset: config.passkey_counter_may_reset,
+        username_issuer: config.username_issuer.clone(),
+        mirror: config.mirror.clone().map(mirror_to_proto),
+        collections: config
+            .collections
+            .iter()
+            .map(|(name, one)| (name.clone(), collection::to_proto(one)))
+            .collect(),
+        share: (config.share != Share::default()).then(|| collection::share_to_proto(config.share)),
+        caller_shares: config
+            .caller_shares
+            .iter()
+            .map(|(name, one)| (name.clone(), collection::share_to_proto(*one)))
+            .collect(),
+        purposes: consent::purposes_to_proto(&config.purposes),
+        retention: retaining::rules_to_proto(&config.retention),
+    }
+}
+
 /// Decodes the record of a realm.
 pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
     let realm: proto::Realm = decode_message(FAMILY, record)?;
@@ -265,8 +266,6 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
     if realm.claim_keys.is_empty() {
         return Err(Damaged::new(FAMILY, "a realm has no claim key"));
     }
-    // Records of release 0.1.0 lack some rules, which then get their defaults.
-    let unset = RealmConfig::default();
     Ok(Realm {
         id: RealmId::new(realm.id).map_err(|error| Damaged::new(FAMILY, error.reason))?,
         number: RealmNumber(realm.number),
@@ -276,55 +275,7 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             .iter()
             .map(claim_key_from_proto)
             .collect::<Result<_, _>>()?,
-        config: RealmConfig {
-            quarantine_ms: config.quarantine_ms,
-            deletion_grace_ms: config.deletion_grace_ms,
-            request_window_ms: config.request_window_ms,
-            max_record_bytes: config.max_record_bytes,
-            unverified: unverified_policy_from_proto(config.unverified)?,
-            displace_unverified: config.displace_unverified,
-            email_local_part_case_insensitive: config.email_local_part_case_insensitive,
-            default_phone_region: config.default_phone_region,
-            change_retention_ms: config.change_retention_ms.unwrap_or(unset.change_retention_ms),
-            change_log_bytes_max: config.change_log_bytes_max.unwrap_or(unset.change_log_bytes_max),
-            login_events: config.login_events,
-            login_event_retention_ms: config
-                .login_event_retention_ms
-                .unwrap_or(unset.login_event_retention_ms),
-            login_event_bytes_max: config
-                .login_event_bytes_max
-                .unwrap_or(unset.login_event_bytes_max),
-            search: config
-                .search
-                .map(search_indexes_from_proto)
-                .transpose()?
-                .unwrap_or_default(),
-            login_failures_max: config.login_failures_max,
-            second_factor_failures_max: config
-                .second_factor_failures_max
-                .unwrap_or(unset.second_factor_failures_max),
-            login_lockout_ms: config.login_lockout_ms.unwrap_or(unset.login_lockout_ms),
-            quarantine_by_kind_ms: match config.quarantine_by_kind {
-                Some(stored) => quarantines_from_proto(&stored)?,
-                None => unset.quarantine_by_kind_ms,
-            },
-            passkey_counter_may_reset: config.passkey_counter_may_reset,
-            username_issuer: config.username_issuer,
-            mirror: config.mirror.map(mirror_from_proto),
-            collections: config
-                .collections
-                .into_iter()
-                .map(|(name, one)| Ok((name, collection::from_proto(one)?)))
-                .collect::<Result<_, Damaged>>()?,
-            share: collection::share_from_proto(config.share.unwrap_or_default()),
-            caller_shares: config
-                .caller_shares
-                .into_iter()
-                .map(|(name, one)| (name, collection::share_from_proto(one)))
-                .collect(),
-            purposes: consent::purposes_from_proto(config.purposes),
-            retention: retaining::rules_from_proto(config.retention),
-        },
+        config: rules_from_proto(config)?,
         deletion: realm.deletion.map(account::deletion_from_proto),
         revision: realm.revision,
         oldest_normalizer: realm.oldest_normalizer.max(1),
@@ -333,6 +284,60 @@ pub fn decode(record: Bytes) -> Result<Realm, Damaged> {
             true => [0; 16],
             false => to_array(FAMILY, "a seed of sessions", &realm.session_seed)?,
         },
+    })
+}
+
+fn rules_from_proto(config: proto::RealmConfig) -> Result<RealmConfig, Damaged> {
+    // Records of release 0.1.0 lack some rules, which then get their defaults.
+    let unset = RealmConfig::default();
+    Ok(RealmConfig {
+        quarantine_ms: config.quarantine_ms,
+        deletion_grace_ms: config.deletion_grace_ms,
+        request_window_ms: config.request_window_ms,
+        max_record_bytes: config.max_record_bytes,
+        unverified: unverified_policy_from_proto(config.unverified)?,
+        displace_unverified: config.displace_unverified,
+        email_local_part_case_insensitive: config.email_local_part_case_insensitive,
+        default_phone_region: config.default_phone_region,
+        change_retention_ms: config.change_retention_ms.unwrap_or(unset.change_retention_ms),
+        change_log_bytes_max: config.change_log_bytes_max.unwrap_or(unset.change_log_bytes_max),
+        login_events: config.login_events,
+        login_event_retention_ms: config
+            .login_event_retention_ms
+            .unwrap_or(unset.login_event_retention_ms),
+        login_event_bytes_max: config
+            .login_event_bytes_max
+            .unwrap_or(unset.login_event_bytes_max),
+        search: config
+            .search
+            .map(search_indexes_from_proto)
+            .transpose()?
+            .unwrap_or_default(),
+        login_failures_max: config.login_failures_max,
+        second_factor_failures_max: config
+            .second_factor_failures_max
+            .unwrap_or(unset.second_factor_failures_max),
+        login_lockout_ms: config.login_lockout_ms.unwrap_or(unset.login_lockout_ms),
+        quarantine_by_kind_ms: match config.quarantine_by_kind {
+            Some(stored) => quarantines_from_proto(&stored)?,
+            None => unset.quarantine_by_kind_ms,
+        },
+        passkey_counter_may_reset: config.passkey_counter_may_reset,
+        username_issuer: config.username_issuer,
+        mirror: config.mirror.map(mirror_from_proto),
+        collections: config
+            .collections
+            .into_iter()
+            .map(|(name, one)| Ok((name, collection::from_proto(one)?)))
+            .collect::<Result<_, Damaged>>()?,
+        share: collection::share_from_proto(config.share.unwrap_or_default()),
+        caller_shares: config
+            .caller_shares
+            .into_iter()
+            .map(|(name, one)| (name, collection::share_from_proto(one)))
+            .collect(),
+        purposes: consent::purposes_from_proto(config.purposes),
+        retention: retaining::rules_from_proto(config.retention),
     })
 }
 

@@ -259,35 +259,7 @@ fn build_update(update: &Update) -> (v1::RealmConfig, Vec<String>) {
     let mut config = v1::RealmConfig::default();
     let mut paths = Vec::new();
     let mut path = |name: &str| paths.push(format!("config.{name}"));
-    for (name, field, value) in [
-        ("quarantine", &mut config.quarantine, update.quarantine),
-        (
-            "deletion_grace",
-            &mut config.deletion_grace,
-            update.deletion_grace,
-        ),
-        (
-            "request_window",
-            &mut config.request_window,
-            update.request_window,
-        ),
-        (
-            "change_retention",
-            &mut config.change_retention,
-            update.change_retention,
-        ),
-        ("login_lockout", &mut config.login_lockout, update.login_lockout),
-        (
-            "login_event_retention",
-            &mut config.login_event_retention,
-            update.login_event_retention,
-        ),
-    ] {
-        if let Some(value) = value {
-            *field = Some(time::duration(value.value));
-            path(name);
-        }
-    }
+    set_durations(update, &mut config, &mut path);
     if let Some(bytes) = update.max_record_bytes {
         config.max_record_bytes = bytes;
         path("max_record_bytes");
@@ -341,6 +313,39 @@ fn build_update(update: &Update) -> (v1::RealmConfig, Vec<String>) {
         path("login_failures_max");
     }
     (config, paths)
+}
+
+/// Sets the durations that the options name, and reports the name of each such rule to `path`.
+fn set_durations(update: &Update, config: &mut v1::RealmConfig, path: &mut impl FnMut(&str)) {
+    for (name, field, value) in [
+        ("quarantine", &mut config.quarantine, update.quarantine),
+        (
+            "deletion_grace",
+            &mut config.deletion_grace,
+            update.deletion_grace,
+        ),
+        (
+            "request_window",
+            &mut config.request_window,
+            update.request_window,
+        ),
+        (
+            "change_retention",
+            &mut config.change_retention,
+            update.change_retention,
+        ),
+        ("login_lockout", &mut config.login_lockout, update.login_lockout),
+        (
+            "login_event_retention",
+            &mut config.login_event_retention,
+            update.login_event_retention,
+        ),
+    ] {
+        if let Some(value) = value {
+            *field = Some(time::duration(value.value));
+            path(name);
+        }
+    }
 }
 
 #[cfg(test)]

@@ -321,18 +321,6 @@ fn read_rule(
             }
             ok.then_some(RuleUpdate::DefaultPhoneRegion(region))
         }
-        "config.change_retention" => {
-            read_log_retention_ms(check, &field, config.change_retention).map(RuleUpdate::ChangeRetentionMs)
-        }
-        "config.change_log_bytes_max" => {
-            read_log_bytes(check, &field, config.change_log_bytes_max).map(RuleUpdate::ChangeLogBytesMax)
-        }
-        "config.login_events" => Some(RuleUpdate::LoginEvents(config.login_events)),
-        "config.login_event_retention" => read_log_retention_ms(check, &field, config.login_event_retention)
-            .map(RuleUpdate::LoginEventRetentionMs),
-        "config.login_event_bytes_max" => {
-            read_log_bytes(check, &field, config.login_event_bytes_max).map(RuleUpdate::LoginEventBytesMax)
-        }
         "config.displace_unverified" => Some(RuleUpdate::DisplaceUnverified(config.displace_unverified)),
         "config.search_indexes" => Some(read_search_indexes(check, &field, &config.search_indexes)),
         "config.login_failures_max" => Some(RuleUpdate::LoginFailuresMax(config.login_failures_max)),
@@ -350,6 +338,31 @@ fn read_rule(
             config.passkey_counter_may_reset,
         )),
         "config.username_issuer" => Some(RuleUpdate::UsernameIssuer(config.username_issuer.clone())),
+        other => read_log_rule(check, mask_field, other, config),
+    }
+}
+
+/// Reads a rule about the logs of events, or else a compound one.
+fn read_log_rule(
+    check: &mut Check,
+    mask_field: &str,
+    path: &str,
+    config: &v1::RealmConfig,
+) -> Option<RuleUpdate> {
+    let field = format!("realm.{path}");
+    match path {
+        "config.change_retention" => {
+            read_log_retention_ms(check, &field, config.change_retention).map(RuleUpdate::ChangeRetentionMs)
+        }
+        "config.change_log_bytes_max" => {
+            read_log_bytes(check, &field, config.change_log_bytes_max).map(RuleUpdate::ChangeLogBytesMax)
+        }
+        "config.login_events" => Some(RuleUpdate::LoginEvents(config.login_events)),
+        "config.login_event_retention" => read_log_retention_ms(check, &field, config.login_event_retention)
+            .map(RuleUpdate::LoginEventRetentionMs),
+        "config.login_event_bytes_max" => {
+            read_log_bytes(check, &field, config.login_event_bytes_max).map(RuleUpdate::LoginEventBytesMax)
+        }
         other => read_compound_rule(check, mask_field, other, config),
     }
 }
