@@ -21,7 +21,7 @@ from urllib.request import Request, urlopen
 
 import pyotp
 from authenticator import MAY_SYNC, SYNCED, UNLOCKED, Authenticator, encode
-from holdfast_json import Json, call, change
+from holdfast_json import CallError, Json, call, change
 from people import People
 
 ORIGIN, EMAIL = sys.argv[1], "IDENTIFIER_KIND_EMAIL"
@@ -113,7 +113,10 @@ class RequiredActions(unittest.TestCase):
         other, _ = person(passwordHash=quick_hash(WRONG))
         require(survivor, "VERIFY_EMAIL")
         require(other, "UPDATE_PASSWORD")
-        change("LifecycleService/MergeAccounts", name=survivor, mergedAccount=other)
+        both = {"name": survivor, "mergedAccount": other}
+        with self.assertRaisesRegex(CallError, "attributes.required_actions"):
+            change("LifecycleService/MergeAccounts", **both)
+        change("LifecycleService/MergeAccounts", keepSurvivorValues=True, **both)
         post("log_in", FAILED, email=email, password=WRONG)
         post("set_password", code=sign_up(email), password=RIGHT)
         post("log_in", FAILED, email=email, password=WRONG)
