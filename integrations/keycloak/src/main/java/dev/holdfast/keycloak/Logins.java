@@ -107,7 +107,7 @@ final class Logins {
 
   /** Holdfast cannot use up a credential in Keycloak's table, or a code that may be reused. */
   private boolean recordWithoutProof(String method) {
-    login.clearUsed().getOtherFactorsBuilder().setSecondFactorWaiver("keycloak_credential");
+    login.clearUsed().getOtherFactorsBuilder().setSecondFactorVerified(true);
     return record(method, true);
   }
 

@@ -13,6 +13,7 @@ import org.keycloak.storage.StorageId;
 
 /**
  * Removes Keycloak's own ways into an account after Holdfast has secured it against an intruder.
+ * The first proof of an address does the same to a stranger who has signed up with it.
  *
  * <p>A note has the last {@code secure_time} that was handled. Whatever reads the user compares the
  * two first, so nothing depends on the follower or the history. For the same reason, all that the

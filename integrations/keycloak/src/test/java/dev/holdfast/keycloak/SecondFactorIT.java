@@ -70,6 +70,13 @@ class SecondFactorIT {
     assertEquals("in", visit.submit("recoveryCodeInput", "ONE").page());
     assertEquals(0, activity("spare").getSecondFactorFailures());
 
+    // Keycloak keeps HOTP itself. The right code is the first of RFC 4226.
+    realm.admin("POST", "/users", with("counted", app("hotp")));
+    assertEquals("refused", realm.grant("counted", PASSWORD + "&otp=" + WRONG));
+    assertEquals(1, activity(idOf("counted")).getSecondFactorFailures());
+    assertEquals("in", realm.grant("counted", PASSWORD + "&otp=755224"));
+    assertEquals(0, activity(idOf("counted")).getSecondFactorFailures());
+
     // Many keys have no counter.
     SecurityKey key = new SecurityKey(0);
     realm.admin("POST", "/users", with("keyed", key.credential("webauthn")));

@@ -178,6 +178,17 @@ class TakeoverIT {
     }
   }
 
+  @Test
+  void theFirstProofOfAnAddressRemovesAStrangersLink() throws Exception {
+    Realm realm = company.realm;
+    realm.admin("POST", "/users", user("squatted", "emailVerified", false));
+    realm.admin("POST", realm.path("squatted") + GOOGLE, Realm.link("squatter").get(0));
+    assertTrue(linkAdmits(realm, "squatter"));
+    String id = company.holdfast.accounts().lookup("squatted").orElseThrow().getAccountId();
+    assertTrue(mailedCode(new Victim(id, "squatted@example.com", Instant.now())).call());
+    assertFalse(linkAdmits(realm, "squatter"));
+  }
+
   /** Like a provider that was down, this one has seen no change. It also ignores stamps. */
   @Test
   void theNextRequestHandlesATakeoverOnce() throws Exception {
