@@ -181,6 +181,10 @@ pub struct Workload {
     /// This takes effect only with `logins`, or if [`Configuration::life`] is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sessions: bool,
+    /// Whether an intruder attacks second factors, refresh tokens and whole accounts. In a long
+    /// life, this needs `sessions`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub takeovers: bool,
     /// Whether additional clients use items, and other realms.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub items: bool,

@@ -41,6 +41,7 @@ pub fn draw_run_without_cluster_loss(seed: u64) -> Configuration {
     faults::draw_multi_step_fault(&mut choices, &mut faults, nodes, safety_ms);
     workload.logins = choices.below(3) > 0;
     workload.sessions = workload.logins;
+    workload.takeovers = workload.logins;
     if workload.logins {
         realm.login_failures_max = workload::LOGIN_FAILURES_MAX;
     }

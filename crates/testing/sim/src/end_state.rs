@@ -183,5 +183,9 @@ fn change_kind(kind: StoredKind) -> ChangeKind {
         StoredKind::VerificationRequested => ChangeKind::VerificationRequested,
         StoredKind::Merged => ChangeKind::Merged,
         StoredKind::MergeUndone => ChangeKind::MergeUndone,
+        StoredKind::LoggedIn
+        | StoredKind::LoginFailed
+        | StoredKind::SessionEnded
+        | StoredKind::SessionsEnded => unreachable!("no realm asks for events about logins"),
     }
 }

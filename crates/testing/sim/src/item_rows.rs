@@ -13,7 +13,7 @@ use holdfast_storage::schema::item::{self, Scope};
 use holdfast_storage::schema::{self, RowView, usage};
 use holdfast_types::{
     Account, AccountId, AccountState, CollectionCounts, Family, IdentifierNamespace, ItemPlace, Millis,
-    Owner, RowKind, Stamp, Usage,
+    Owner, ROTATIONS_COLLECTION, RowKind, SessionId, Stamp, Usage,
 };
 
 use crate::history::ITEM_ACCOUNT_PREFIX;
@@ -49,6 +49,7 @@ pub(crate) fn find_item_inconsistencies(
         problems.extend(check_item_inventory(&**view, &ring, &rows, &Account::of_realm())?);
         problems.extend(check_expiry_index(&ring, &rows)?);
         problems.extend(check_session_indexes(&ring, &rows)?);
+        problems.extend(check_rotation_trails(&ring, &rows)?);
         problems.extend(check_unique_key_claims(&ring, &rows, log_clock)?);
         let mut callers: BTreeMap<String, Usage> = BTreeMap::new();
         for row in item::scan(&**view, &ring, realm, Scope::Realm, None) {
@@ -187,6 +188,23 @@ fn check_session_indexes(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, 
             .map(|due| format!("the deadline {due:?} has outlived its session")),
     );
     Ok(problems)
+}
+
+/// Checks that what reveals the reuse of a session's tokens goes with the session's row.
+fn check_rotation_trails(ring: &Keyring, rows: &RowView) -> Result<Vec<String>, EngineError> {
+    let (mut trails, mut sessions) = (BTreeSet::new(), BTreeSet::new());
+    for row in item::scan(rows.stored(), ring, rows.realm(), Scope::Realm, None) {
+        let Some((key, item)) = row?.item else { continue };
+        if let Some(session) = item.session {
+            sessions.insert((key.account, session.id.to_string()));
+        } else if key.place.collection == ROTATIONS_COLLECTION && SessionId::parse(&key.place.key).is_some() {
+            trails.insert((key.account, key.place.key));
+        }
+    }
+    let left = trails.difference(&sessions);
+    Ok(left
+        .map(|trail| format!("the trail {trail:?} has outlived its session"))
+        .collect())
 }
 
 /// Checks that each item with a unique key has a claim (a row that reserves that key), and that

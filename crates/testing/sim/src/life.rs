@@ -15,6 +15,7 @@
 //! | *repair* | `repair`, after a job was stopped |
 //! | *sessions* | `judges::sessions`, after each restore and at the end |
 //! | *codes* | `codes`, after each restore |
+//! | *intruder* | `takeovers`, before each chapter and after each restore |
 //! | *sliding* | `sliding`, beside retention and wrong clocks |
 //!
 //! The monitor checks each cluster as in other runs. A life ends at its first violation, because
@@ -35,6 +36,7 @@ mod receipts;
 mod repair;
 mod sessions;
 mod sliding;
+mod takeovers;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +59,7 @@ use crate::one_run::{RECOVERY_TIMEOUT, wait_for_convergence};
 use crate::workload::Recorder;
 use crate::workload::dice::Dice;
 use crate::workload::sessions::KnownSessions;
+use crate::workload::takeovers::{StolenToken, Victim};
 use crate::{faults, trace};
 
 /// The id of this module's random number stream, which keeps its choices independent of other
@@ -102,6 +105,8 @@ struct LongLifeContext<'w> {
     /// The login codes that the next restore must invalidate, or that an earlier restore has
     /// invalidated.
     codes: RefCell<Vec<codes::MailedCode>>,
+    /// What the intruder has got so far.
+    loot: RefCell<Vec<(Victim, StolenToken)>>,
     results: RefCell<LongLifeResults>,
 }
 
@@ -125,6 +130,7 @@ pub(crate) async fn run(
         recorder: Recorder::new(),
         sessions: KnownSessions::default(),
         codes: RefCell::default(),
+        loot: RefCell::default(),
         results: RefCell::default(),
     };
     let judged = async {
@@ -151,6 +157,7 @@ impl LongLifeContext<'_> {
         self.run_clients_for(DEFAULT_WORKLOAD_DURATION).await?;
         for chapter in &life.chapters {
             self.create_unused_login_code().await?;
+            Box::pin(self.let_intruder_in()).await?;
             self.await_member_convergence().await?;
             self.record_checkpoint().await?;
             trace::event("chapter", &format!("{chapter:?}"));

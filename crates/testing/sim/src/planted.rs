@@ -1,8 +1,8 @@
 //! The bugs that can be planted (`cargo xtask sim --planted`) to check that the judges notice them.
 //!
 //! Each is a realistic bug that a review could miss. It is behind `planted!` at the point in the
-//! production code where it would occur. It exists only in a simulated build with the feature
-//! `planted`, and only in runs that select it.
+//! production code where it would occur. No release build has it. A simulated build with the
+//! feature `planted` has it in the runs that select it.
 
 /// A deliberate bug in production code, which `holdfast_markers::planted!` enables to test the
 /// simulation's checks.
@@ -962,6 +962,134 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
         scenario: Some("life-with-sliding-sessions"),
         within: 20,
     },
+    PlantedBug {
+        name: "eviction-ignores-use",
+        what: "a login at the limit ends the oldest session, although it is in use",
+        caught_by: "sessions",
+        needs: "a slide of the oldest session, and more logins than the limit; no fault",
+        scenario: Some("life-with-sliding-sessions"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "trail-outlives-its-session",
+        what: "the trail of a rotated session stays when the session ends",
+        caught_by: "item rows",
+        needs: "a rotation and a logout; no fault",
+        scenario: Some("sessions-that-end"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "pending-login-survives-the-stamp",
+        what: "a pending login does not end with its account's sessions",
+        caught_by: "sessions",
+        needs: "a pending login that is used after a ban or a reset; no fault",
+        scenario: Some("sessions-that-end"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "code-survives-end-of-sessions",
+        what: "the end of an account's sessions ends no code",
+        caught_by: "logins (a code that had ended is redeemed)",
+        needs: "a code that is redeemed after a ban; no fault",
+        scenario: Some("sessions-that-end"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "one-factor-is-enough",
+        what: "a login needs no second factor",
+        caught_by: "intruder",
+        needs: "an account with an authenticator app; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "stamped-put-skips-the-second-factor",
+        what: "a put stores a session without a second factor",
+        caught_by: "intruder",
+        needs: "an account with an authenticator app; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "pending-login-works-twice",
+        what: "a login does not use its pending login up",
+        caught_by: "intruder",
+        needs: "two logins with one pending login; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "second-factor-never-locks",
+        what: "wrong second factors lock no account",
+        caught_by: "intruder",
+        needs: "ten wrong codes; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "password-resets-second-factor-failures",
+        what: "a login with one factor resets the count of wrong second factors",
+        caught_by: "intruder",
+        needs: "a login on a trusted device between wrong codes; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "reused-token-ends-nothing",
+        what: "the reuse of a rotated token leaves its session alive",
+        caught_by: "intruder",
+        needs: "a reuse after the grace period; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "any-rotation-renews-the-grace",
+        what: "each rotation forgives the reuse of all earlier tokens",
+        caught_by: "intruder",
+        needs: "a thief who rotates often; no fault",
+        scenario: Some("life-with-takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "code-during-takeover",
+        what: "codes work while a takeover is being handled",
+        caught_by: "intruder",
+        needs: "a request for a code after SecureAccount; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "takeover-keeps-identifiers",
+        what: "SecureAccount leaves the intruder's address",
+        caught_by: "intruder",
+        needs: "a takeover; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "takeover-keeps-tokens",
+        what: "SecureAccount empties no collection of tokens",
+        caught_by: "intruder",
+        needs: "a takeover; no fault",
+        scenario: Some("life-with-takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "takeover-keeps-merged-credentials",
+        what: "the undo of a merge brings back a password from before SecureAccount",
+        caught_by: "intruder",
+        needs: "a takeover between a merge and its undo; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
+    PlantedBug {
+        name: "merge-drops-values",
+        what: "a merge keeps the survivor's value unasked",
+        caught_by: "intruder",
+        needs: "a merge of accounts with one attribute; no fault",
+        scenario: Some("takeovers"),
+        within: 20,
+    },
 ];
 
 #[cfg(test)]
@@ -999,6 +1127,15 @@ mod tests {
     fn the_table_is_what_the_sources_can_do() {
         let listed: BTreeSet<String> = PLANTED_BUGS.iter().map(|bug| bug.name.to_owned()).collect();
         assert_eq!(listed.len(), PLANTED_BUGS.len(), "each is listed once");
-        assert_eq!(listed, bug_names_in_sources());
+        let in_sources = bug_names_in_sources();
+        assert_eq!(listed.difference(&in_sources).next(), None);
+        // The property test of the account rules plants the others.
+        let others = include_str!("../../../domain/accounts/tests/intruder/mod.rs");
+        for name in in_sources.difference(&listed) {
+            assert!(
+                others.contains(&format!("(\"{name}\", ")),
+                "no test plants {name}"
+            );
+        }
     }
 }

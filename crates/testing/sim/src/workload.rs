@@ -41,6 +41,7 @@ pub(crate) mod request;
 mod retries;
 mod roles;
 pub(crate) mod sessions;
+pub(crate) mod takeovers;
 mod trace_text;
 mod worker;
 
@@ -161,6 +162,9 @@ pub async fn run(
     }
     if workload.logins {
         clients.push(machines[1].spawn(logins::run(configuration, cluster, recorder, until)));
+    }
+    if workload.takeovers {
+        clients.push(machines[0].spawn(takeovers::run(configuration, cluster, recorder, until)));
     }
     if workload.items {
         clients.push(machines[2].spawn(items::run(configuration, cluster, recorder, until)));

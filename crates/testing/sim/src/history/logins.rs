@@ -65,6 +65,8 @@ pub enum LoginFact {
     },
     /// The password was replaced by one that the account never had.
     PasswordChanged,
+    /// A change such as a ban has ended the account's sessions.
+    SessionsEnded,
     /// An operator has set restrictions. They last longer than the run, and no operator changes
     /// them afterwards.
     Restricted(RestrictionEndTimes),

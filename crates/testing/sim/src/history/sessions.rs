@@ -15,6 +15,8 @@ pub enum SessionOrStamp {
     /// A session, by its key. No key is used twice. Only the sessions of [`DeviceFact`]s expire
     /// within a run.
     Session(String),
+    /// A pending login, by its token.
+    PendingLogin(String),
 }
 
 /// A fact about sessions that was true at some instant during a call.
@@ -72,6 +74,8 @@ pub enum DeviceFact {
     Began(Option<u64>),
     /// A call may have extended the session until this time.
     Asked(u64),
+    /// A rotation may have used the session, at an unknown time.
+    Rotated,
     /// A response has stated that the session lasts until this time.
     Promised(u64),
     /// A check has found the session.

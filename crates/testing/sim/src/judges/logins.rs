@@ -6,6 +6,7 @@
 //! - A recovery code, a time step, a passkey's counter and a verification code are accepted at most
 //!   once. After a step or a counter, no lower one is accepted.
 //! - Redeeming a code ends the older codes with its purpose. A new password ends all older codes.
+//!   The end of the account's sessions ends all but those that only verify.
 //! - A session exists exactly if its login has succeeded. A restricted account gets none.
 //! - Only an operator shortens a restriction. The survivor of a merge has those of both accounts.
 //!
@@ -21,6 +22,8 @@ use super::Verdict;
 use crate::history::{LoginEvent, LoginFact, RestrictionEndTimes};
 
 const JUDGE: &str = "logins";
+/// The purpose of a code that only verifies its identifier.
+const VERIFY: &str = "CODE_PURPOSE_VERIFY";
 
 /// Checks all events for the properties that this module's documentation lists.
 pub fn check_logins(events: &[LoginEvent]) -> Verdict {
@@ -56,7 +59,10 @@ pub fn check_logins(events: &[LoginEvent]) -> Verdict {
                 check_restrictions_kept(event, restrictions, of(&event.account))
                     .or_else(|| check_restrictions_kept(event, restrictions, of(other)))
             }
-            LoginFact::CodeCreated { .. } | LoginFact::PasswordChanged | LoginFact::Restricted(_) => continue,
+            LoginFact::CodeCreated { .. }
+            | LoginFact::PasswordChanged
+            | LoginFact::SessionsEnded
+            | LoginFact::Restricted(_) => continue,
         };
         verdict.checked += 1;
         if let Some((what, earlier)) = wrong {
@@ -100,6 +106,7 @@ fn find_event_that_invalidated_code<'e>(
             sets_password,
             ..
         } => other == purpose || *sets_password,
+        LoginFact::SessionsEnded => purpose != VERIFY,
         fact => *fact == LoginFact::PasswordChanged,
     };
     let mut between = others
@@ -173,6 +180,7 @@ mod tests {
         assert!(!with("a", (4, 5), redeemed("new", "log in", false)));
         assert!(!with("a", (4, 5), redeemed("new", "set password", true)));
         assert!(!with("a", (4, 5), LoginFact::PasswordChanged));
+        assert!(!with("a", (4, 5), LoginFact::SessionsEnded));
         assert!(with("a", (4, 5), redeemed("new", "verify", false)));
         assert!(with("b", (4, 5), LoginFact::PasswordChanged));
         assert!(

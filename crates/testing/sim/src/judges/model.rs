@@ -262,9 +262,6 @@ fn evaluate_change(present: &Present, input: &Input) -> Evaluation {
 fn evaluate_lifecycle(present: &Present, change: LifecycleChange, if_etag: Option<u64>) -> Evaluation {
     let mut next = present.with_next_revision();
     match change {
-        LifecycleChange::Restrict | LifecycleChange::Unrestrict if present.pending && if_etag.is_none() => {
-            return Evaluation::No(Refusal::Forbidden);
-        }
         _ if if_etag.is_some_and(|etag| etag != present.revision) => return Evaluation::No(Refusal::Etag),
         LifecycleChange::Unrestrict if !present.restricted => return Evaluation::No(Refusal::Unrestricted),
         LifecycleChange::Restrict => next.restricted = true,

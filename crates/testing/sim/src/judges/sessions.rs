@@ -1,6 +1,6 @@
 //! Sessions: they end when they must, and only then.
 //!
-//! *Properties.* A *ticket* is a session or a session stamp.
+//! *Properties.* A *ticket* is a session, a pending login or a session stamp.
 //!
 //! - After an acknowledged ban, reset, deletion, undone merge, logout, restore or the like, no
 //!   earlier ticket is valid. No read finds it, and no write succeeds with it. A session is as old

@@ -16,6 +16,7 @@ use crate::privacy::{CONSENT_PURPOSE, REALM, account_name, realm_with_config};
 use crate::workload::convert::duration;
 use crate::workload::request::request_id;
 use crate::workload::sessions::{self, devices};
+use crate::workload::takeovers;
 
 /// The ID of an account that always exists, in every cluster and at every point that can be
 /// restored.
@@ -155,6 +156,11 @@ impl LongLifeContext<'_> {
                 (sessions::COLLECTION.into(), sessions::collection_rules()),
                 (devices::DEVICE_COLLECTION.into(), devices::collection_rules()),
             ]);
+        }
+        if self.configuration.workload.takeovers {
+            config
+                .collections
+                .insert(takeovers::TOKEN_COLLECTION.into(), takeovers::token_rules());
         }
         let (rules, mask) = realm_with_config(config, &["purposes", "collections", "deletion_grace"]);
         call!(

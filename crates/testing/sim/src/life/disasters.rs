@@ -221,6 +221,7 @@ impl LongLifeContext<'_> {
         self.check_all_people().await?;
         self.reread_and_check_sessions().await?;
         self.check_login_codes_after_restore().await?;
+        Box::pin(self.check_intruder_after_restore()).await?;
         let grow = async {
             for _ in 1..self.configuration.nodes {
                 if !faults::add_voter(self.cluster).await {

@@ -87,6 +87,7 @@ pub(crate) fn draw(mut run: Configuration) -> Configuration {
             pause_ms: dice.between(200, 600),
             deadline_ms: 2_000,
             sessions: true,
+            takeovers: true,
             ..Workload::default()
         },
         founding: None,

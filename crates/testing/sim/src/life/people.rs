@@ -309,14 +309,13 @@ impl LongLifeContext<'_> {
             change!(self, undo_merge, UndoMergeRequest { name: second }).is_some()
         } else {
             change!(
-                            self,
-                            merge_accounts,
-                            MergeAccountsRequest {
-                                name: first,
-                                merged_account: second
-                            keep_survivor_values: true,
-            }
-                        )
+                self,
+                merge_accounts,
+                MergeAccountsRequest {
+                    name: first,
+                    merged_account: second
+                }
+            )
             .is_some()
         };
         Ok(is_done.then_some(Effect::Merged(!person.is_merged)))

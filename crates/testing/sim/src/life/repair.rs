@@ -98,15 +98,14 @@ impl LongLifeContext<'_> {
 
     pub(super) async fn restrict_with_etag(&self, id: &str, etag: &str) -> JudgeResult<bool> {
         let restricted = change!(
-                    self,
-                    add_restriction,
-                    AddRestrictionRequest {
-                        name: account_name(id),
-                        code: "fraud".into(),
-                        etag: etag.to_owned()
-                    shorten: false, clear_case_reference: false,
-        }
-                );
+            self,
+            add_restriction,
+            AddRestrictionRequest {
+                name: account_name(id),
+                code: "fraud".into(),
+                etag: etag.to_owned()
+            }
+        );
         Ok(restricted.is_some())
     }
 

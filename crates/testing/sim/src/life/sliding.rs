@@ -56,15 +56,14 @@ impl LongLifeContext<'_> {
 
     async fn check_and_slide_session(&self, key: &str) -> JudgeResult<v1::LookupItemResponse> {
         let found = call!(
-                    self,
-                    lookup_item,
-                    LookupItemRequest {
-                        parent: REALM.into(),
-                        collection: COLLECTION.into(),
-                        key: key.into()
-                    include_inactive: false,
-        }
-                );
+            self,
+            lookup_item,
+            LookupItemRequest {
+                parent: REALM.into(),
+                collection: COLLECTION.into(),
+                key: key.into()
+            }
+        );
         let Some((item, found)) = found.and_then(|found| Some((found.item.clone()?, found))) else {
             return violation("a session in use has ended");
         };

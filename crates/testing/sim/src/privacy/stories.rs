@@ -83,15 +83,14 @@ impl ErasureScenario<'_> {
             // disks are searched for after an erasure.
             let about = if is_undone { other } else { id };
             moments.push(change!(
-                            self,
-                            about,
-                            merge_accounts,
-                            MergeAccountsRequest {
-                                name: account_name(id),
-                                merged_account: account_name(other)
-                            keep_survivor_values: true,
-            }
-                        ));
+                self,
+                about,
+                merge_accounts,
+                MergeAccountsRequest {
+                    name: account_name(id),
+                    merged_account: account_name(other)
+                }
+            ));
             self.record_effect(id, Effect::Merged(true));
         }
         if self.dice.percent_chance(40) {

@@ -107,7 +107,7 @@ impl Shrinker<'_> {
                 smallest = smaller;
             }
         }
-        let simpler: [fn(&mut Configuration); 13] = [
+        let simpler: [fn(&mut Configuration); 14] = [
             |smaller| smaller.founding = None,
             |smaller| smaller.upgrade_final_after_s = None,
             |smaller| smaller.ending = PermanentFault::Healed,
@@ -116,6 +116,7 @@ impl Shrinker<'_> {
             |smaller| smaller.workload.roles = false,
             |smaller| smaller.workload.items = false,
             |smaller| smaller.workload.sessions = false,
+            |smaller| smaller.workload.takeovers = false,
             |smaller| smaller.safety_ms = (smaller.safety_ms / 2).max(1_000),
             |smaller| smaller.workload.hot_accounts = (smaller.workload.hot_accounts / 2).max(1),
             |smaller| smaller.workload.tail_accounts = (smaller.workload.tail_accounts / 2).max(1),

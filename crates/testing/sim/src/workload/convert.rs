@@ -73,8 +73,13 @@ pub(super) fn feed_change(change: &v1::AccountChange) -> Option<FeedChange> {
         v1::ChangeKind::Merged => Some(ChangeKind::Merged),
         v1::ChangeKind::MergeUndone => Some(ChangeKind::MergeUndone),
         v1::ChangeKind::Snapshot => None,
-        // No consumer asks for the changes of items.
-        v1::ChangeKind::Unspecified | v1::ChangeKind::ItemsChanged => return None,
+        // No consumer asks for the changes of items, or for events about logins.
+        v1::ChangeKind::Unspecified
+        | v1::ChangeKind::ItemsChanged
+        | v1::ChangeKind::LoggedIn
+        | v1::ChangeKind::LoginFailed
+        | v1::ChangeKind::SessionEnded
+        | v1::ChangeKind::SessionsEnded => return None,
     };
     let context = change.context.as_ref();
     Some(FeedChange {

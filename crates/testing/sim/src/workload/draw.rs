@@ -80,6 +80,7 @@ pub fn draw(choices: &mut SplitMix64) -> (Workload, RealmRules) {
         roles: one_of(choices, &[0, 1]) == 1,
         logins: false,
         sessions: false,
+        takeovers: false,
         items: false,
         privacy: false,
         weights,

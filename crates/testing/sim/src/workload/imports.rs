@@ -138,6 +138,7 @@ async fn run_import_stream(
         ImportMode::Patch => v1::ImportMode::Patch,
     };
     let mut options = ImportOptions::new(REALM, batch.import, mode);
+    options.lift_restrictions = batch.mode == ImportMode::Upsert;
     options.window = window;
     options.stall_timeout = caller.deadline.min(Duration::from_secs(3));
     options.patience = caller.deadline;

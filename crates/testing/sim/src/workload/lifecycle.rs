@@ -74,7 +74,7 @@ impl Mutation {
                 context,
                 read_mask: None,
                 etag: etag(if_etag),
-                shorten: false,
+                shorten: true,
                 clear_case_reference: false,
             }),
             LifecycleChange::Unrestrict => Message::Unrestrict(v1::RemoveRestrictionRequest {

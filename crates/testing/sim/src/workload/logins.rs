@@ -30,6 +30,7 @@ use super::dice::Dice;
 use super::request::{REALM, account_name, request_id};
 use super::retries::DeferredRetry;
 use super::sessions::{COLLECTION, KnownSessions, SessionClient, collection_rules, devices};
+use super::takeovers::verified_email;
 use super::{Recorder, convert};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
@@ -191,11 +192,7 @@ impl LoginClient {
         let is_restricted = self.dice.percent_chance(50);
         self.pair.is_restricted.store(is_restricted, Ordering::Relaxed);
         for side in [0, 1] {
-            let email = v1::Identifier {
-                kind: v1::IdentifierKind::Email.into(),
-                value: self.pair.email(side),
-                ..v1::Identifier::default()
-            };
+            let email = verified_email(&self.pair.email(side));
             let request = v1::CreateAccountRequest {
                 parent: REALM.into(),
                 account_id: self.pair.account_id(side),
@@ -303,7 +300,7 @@ impl LoginClient {
             request_id: self.request_id(),
             context: None,
             read_mask: None,
-            keep_survivor_values: true,
+            keep_survivor_values: false,
         };
         let invoked = trace::now();
         let answer = self.client.merge_accounts(merge, &self.options).await;

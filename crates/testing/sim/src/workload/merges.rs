@@ -70,6 +70,7 @@ impl Caller {
             request_id: id.to_string(),
             context: context_with_reason(id),
             read_mask: None,
+            // Both accounts have the attribute with their fingerprint.
             keep_survivor_values: true,
         };
         let options = self.call_options();

@@ -13,6 +13,8 @@ use crate::history::{Input, SUPPORT_RESTRICTION_CODE, fingerprint_implies_restri
 /// The name of the label and of the attribute that hold a request's fingerprint (a string that no
 /// other request writes).
 const FINGERPRINT_FIELD: &str = "attempt";
+/// The code of the restriction that comes with some fingerprints. Its case is the fingerprint.
+const FINGERPRINT_RESTRICTION_CODE: &str = "attempt";
 /// The attribute that an import in patch mode sets. The check that all fields come from one request
 /// ignores it, because a patch leaves the account's other fields as they are.
 const PATCH_ATTRIBUTE: &str = "patched";
@@ -93,7 +95,8 @@ impl TypedIdentifier {
 fn fingerprinted_account(fingerprint: &str) -> v1::Account {
     let label = (FINGERPRINT_FIELD.to_owned(), fingerprint.to_owned());
     let restriction = v1::Restriction {
-        code: fingerprint.replace('-', "_"),
+        code: FINGERPRINT_RESTRICTION_CODE.into(),
+        case_reference: fingerprint.to_owned(),
         ..v1::Restriction::default()
     };
     v1::Account {
@@ -125,11 +128,10 @@ pub(super) fn fingerprint_of(account: &v1::Account) -> Option<&str> {
     } else {
         fingerprinted_account(fingerprint)
     };
-    let codes = |account: &v1::Account| -> Vec<String> {
-        let codes = account.restrictions.iter().map(|restriction| &restriction.code);
-        codes
-            .filter(|code| *code != SUPPORT_RESTRICTION_CODE)
-            .cloned()
+    let restrictions = |account: &v1::Account| -> Vec<_> {
+        let all = account.restrictions.iter();
+        all.filter(|one| one.code != SUPPORT_RESTRICTION_CODE)
+            .map(|one| (one.code.clone(), one.case_reference.clone()))
             .collect()
     };
     let values = |account: &v1::Account| -> Vec<_> {
@@ -140,7 +142,7 @@ pub(super) fn fingerprint_of(account: &v1::Account) -> Option<&str> {
             .collect()
     };
     let same = account.labels == expected.labels
-        && codes(account) == codes(&expected)
+        && restrictions(account) == restrictions(&expected)
         && values(account) == values(&expected);
     same.then_some(fingerprint)
 }
@@ -274,6 +276,10 @@ impl Mutation {
                 paths: ["display_name", "labels", "restrictions"].map(Into::into).into(),
             }),
             set_attributes: attributes(&fingerprint),
+            lift_restrictions: vec![
+                FINGERPRINT_RESTRICTION_CODE.into(),
+                SUPPORT_RESTRICTION_CODE.into(),
+            ],
             etag: etag(if_etag),
             request_id: id.to_string(),
             context: context_with_reason(id),

@@ -3,9 +3,10 @@
 //! The service also sends outdated stamps and ended sessions on purpose. Meanwhile, the clients in
 //! `logins` change the same accounts, and record which sessions their changes end. In a long life,
 //! the clients in `life` do that. `judges::sessions` checks the answers. `devices` adds sessions
-//! that expire.
+//! that expire, and `pending` adds pending logins.
 
 pub(crate) mod devices;
+mod pending;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,6 +34,11 @@ const RECENT_SESSION_COUNT: usize = 3;
 const SESSIONS_TO_REREAD_MAX: usize = 100;
 /// The refusals which say that a session has ended.
 const SESSION_ENDED_REASONS: [&str; 2] = ["ITEM_NOT_FOUND", "SESSION_STAMP_MISSING"];
+
+/// Why a new session needs no second factor. `takeovers` tests what happens without a reason.
+fn waiver(stamp: &str) -> String {
+    if stamp.is_empty() { "" } else { "trusted_device" }.into()
+}
 
 /// The rules of [`COLLECTION`].
 pub(crate) fn collection_rules() -> v1::Collection {
@@ -72,6 +78,7 @@ pub(crate) type KnownSessions = Arc<Mutex<BTreeMap<String, AccountSessions>>>;
 pub(crate) struct AccountSessions {
     stamps: Vec<String>,
     keys: Vec<String>,
+    pending_logins: Vec<String>,
     /// The keys of the account's sessions in the collection of `devices`.
     devices: Vec<String>,
     /// The requests to extend (slide) sessions, built from earlier lookups in either session
@@ -95,6 +102,9 @@ impl SessionClient {
     pub(crate) async fn take_random_action(&mut self, id: &str) -> Option<String> {
         if self.dice.percent_chance(50) {
             Box::pin(self.take_random_device_action(id)).await;
+        }
+        if self.dice.percent_chance(15) {
+            Box::pin(self.begin_or_finish_pending_login(id)).await;
         }
         let choice = self.dice.below(21);
         let Some(key) = self.recent_session(id).filter(|_| choice >= 6) else {
@@ -157,7 +167,7 @@ impl SessionClient {
         };
         let (invoked, key) = (trace::now(), self.request_id());
         let answer = match self.dice.below(3) {
-            0 => self.complete_login(id, &key, &stamp).await,
+            0 => self.complete_login(id, &key, &stamp, None).await,
             1 => self.put_session(id, &key, &stamp).await,
             _ => self.transact(id, vec![session_write(&key, &stamp)]).await,
         };
@@ -276,11 +286,22 @@ impl SessionClient {
         answer.ok().map(drop)
     }
 
-    async fn complete_login(&mut self, id: &str, key: &str, stamp: &str) -> Result<(), ClientError> {
+    async fn complete_login(
+        &mut self,
+        id: &str,
+        key: &str,
+        stamp: &str,
+        pending: Option<String>,
+    ) -> Result<(), ClientError> {
         let request = v1::CompleteLoginRequest {
             name: self.account_name(id),
             result: v1::LoginResult::Success.into(),
             method: "email_link".into(),
+            other_factors: Some(v1::OtherFactors {
+                first: pending.map(v1::other_factors::First::PendingLogin),
+                second_factor_waiver: waiver(stamp),
+                ..Default::default()
+            }),
             session: Some(v1::LoginSession {
                 collection: COLLECTION.into(),
                 key: key.into(),
@@ -299,6 +320,7 @@ impl SessionClient {
             name: self.session_name(id, key),
             value: Some(v1::put_item_request::Value::Json("1".into())),
             session_stamp: stamp.into(),
+            second_factor_waiver: waiver(stamp),
             request_id: self.request_id(),
             ..Default::default()
         };
@@ -425,6 +447,7 @@ fn session_write(key: &str, stamp: &str) -> v1::ItemWrite {
         key: key.into(),
         change: Some(Change::Json("1".into())),
         session_stamp: stamp.into(),
+        second_factor_waiver: waiver(stamp),
         ..Default::default()
     }
 }

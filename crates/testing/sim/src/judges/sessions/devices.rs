@@ -6,8 +6,8 @@
 //!   [`ABSOLUTE_TIMEOUT_MS`] after that start.
 //! - It lasts at most the idle timeout after the last check that slid it, however late the slide
 //!   arrives.
-//! - It lasts as long as an answer has promised, unless it is ended, or [`SESSIONS_MAX`] newer
-//!   logins evict it. No account has more sessions than that.
+//! - It lasts as long as an answer has promised, unless it is ended, or evicted because
+//!   [`SESSIONS_MAX`] others were used more recently. No account has more sessions than that.
 //! - After an acknowledged end by its ID, no check finds it under any key.
 //!
 //! *Algorithm.* The times are those in the cluster's answers, so wrong clocks excuse nothing. A
@@ -16,11 +16,15 @@
 //! *What it cannot detect.* An early miss that no check follows in time, and a session that is
 //! found after the expiry that it shows. The judge of items covers the latter.
 
+use std::collections::BTreeSet;
+
 use super::last_event_showing_validity;
 use crate::history::{DeviceFact, SessionEvent, SessionFact, SessionOrStamp};
 
 /// The absolute timeout of these sessions, in milliseconds.
 pub(crate) const ABSOLUTE_TIMEOUT_MS: u64 = 5_000;
+/// The idle timeout of these sessions, in milliseconds.
+pub(crate) const IDLE_TIMEOUT_MS: u64 = 2_500;
 /// The maximum number of sessions of one account.
 pub(crate) const SESSIONS_MAX: usize = 3;
 
@@ -100,11 +104,14 @@ fn check_missing_session<'e>(
             _ => {}
         }
     }
-    let began = began?;
-    let may_evict = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
-        let may_be_newer =
-            matches!(fact, DeviceFact::Began(start) if start.is_none_or(|start| start >= began));
-        may_be_newer && *name != device && other.invoked <= event.returned
+    let last_use = began?.max(promised.saturating_sub(IDLE_TIMEOUT_MS));
+    let may_be_newer = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
+        let is_later = match fact {
+            DeviceFact::Began(start) => start.is_none_or(|start| start >= last_use),
+            DeviceFact::Asked(until) => *until >= last_use + IDLE_TIMEOUT_MS,
+            fact => **fact == DeviceFact::Rotated,
+        };
+        is_later && *name != device && other.invoked <= event.returned
     };
     // A concurrent login may also explain an eviction, even if the server evaluated that login
     // before the evicted session was created.
@@ -117,11 +124,8 @@ fn check_missing_session<'e>(
             && other.invoked <= event.returned
             && same.iter().any(is_own_login)
     };
-    if device_facts(own.iter().copied())
-        .filter(|one| may_evict(one) || overlaps(one))
-        .count()
-        >= SESSIONS_MAX
-    {
+    let newer = device_facts(own.iter().copied()).filter(|one| may_be_newer(one) || overlaps(one));
+    if newer.map(|(_, name, _)| name).collect::<BTreeSet<_>>().len() >= SESSIONS_MAX {
         return None;
     }
     device_facts(all).find_map(|(other, _, fact)| match fact {

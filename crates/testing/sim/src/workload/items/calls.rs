@@ -541,9 +541,9 @@ impl AccountPairClient {
             ..Default::default()
         });
         macro_rules! send {
-            ($method:ident, $request:ident, $side:expr $(, $field:ident: $value:expr)?) => {{
+            ($method:ident, $request:ident, $side:expr $(, $field:ident: $value:expr)*) => {{
                 let (name, read_mask) = (self.account_name($side), None);
-                let request = v1::$request { name, request_id, context, read_mask, $($field: $value)? };
+                let request = v1::$request { name, request_id, context, read_mask, $($field: $value),* };
                 self.client.$method(request, &self.options).await.map(drop)
             }};
         }
@@ -556,7 +556,7 @@ impl AccountPairClient {
             }
             ItemCall::Purge(side) => send!(purge_account, PurgeAccountRequest, side, etag: String::new()),
             ItemCall::Merge => {
-                send!(merge_accounts, MergeAccountsRequest, 0, merged_account: self.account_name(1))
+                send!(merge_accounts, MergeAccountsRequest, 0, merged_account: self.account_name(1), keep_survivor_values: true)
             }
             _ => send!(undo_merge, UndoMergeRequest, 1),
         }

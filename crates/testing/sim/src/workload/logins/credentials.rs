@@ -150,6 +150,10 @@ impl LoginClient {
             result: v1::LoginResult::Success.into(),
             method: "second_factor".into(),
             used: Some(used),
+            other_factors: Some(v1::OtherFactors {
+                first: Some(v1::other_factors::First::FirstFactorVerified(true)),
+                ..Default::default()
+            }),
             request_id: self.request_id(),
             ..v1::RecordLoginRequest::default()
         };

@@ -170,7 +170,9 @@ impl LoginClient {
         let answer = self.client.end_sessions(request, &self.options).await;
         self.sessions
             .record_session_ending_call(&id, invoked, "EndSessions", ends, &answer);
-        answer.ok().map(drop)
+        answer
+            .ok()
+            .map(|_| self.record_fact(invoked, side, LoginFact::SessionsEnded))
     }
 
     /// Ends all sessions of the realm, and looks up one session before and after. The call changes
@@ -314,6 +316,8 @@ impl LoginClient {
         let id = self.pair.account_id(side);
         self.sessions
             .record_session_ending_call(&id, invoked, cause, EndScope::All, answer);
-        answer.is_ok().then_some(())
+        answer
+            .is_ok()
+            .then(|| self.record_fact(invoked, side, LoginFact::SessionsEnded))
     }
 }

@@ -65,6 +65,13 @@ impl LoginClient {
         login: v1::RecordLoginRequest,
     ) -> Option<()> {
         if self.dice.percent_chance(50) {
+            // Only a past login uses up the secret of a restricted account.
+            let is_past = login.result() == v1::LoginResult::Success && self.dice.percent_chance(70);
+            let login = v1::RecordLoginRequest {
+                is_past,
+                time: is_past.then_some(prost_types::Timestamp { seconds: 1, nanos: 0 }),
+                ..login
+            };
             return self
                 .client
                 .record_login(login, &self.options)
@@ -104,6 +111,7 @@ impl LoginClient {
                 ..Default::default()
             }),
             request_id: login.request_id,
+            other_factors: login.other_factors,
         };
         let invoked = trace::now();
         let answer = self.client.complete_login(request, &self.options).await;
@@ -128,6 +136,7 @@ impl LoginClient {
             parent: REALM.into(),
             collection: SESSION_COLLECTION.into(),
             key,
+            include_inactive: true,
             ..Default::default()
         };
         match self.client.lookup_item(request, &self.options).await {

@@ -8,12 +8,9 @@ use holdfast_client::{ClientError, Outcome, v1};
 
 use super::{SESSION_ENDED_REASONS, SessionClient};
 use crate::history::{DeviceFact, EndScope, SessionEvent, SessionFact, SessionOrStamp};
-use crate::judges::sessions::devices::{ABSOLUTE_TIMEOUT_MS, SESSIONS_MAX};
+use crate::judges::sessions::devices::{ABSOLUTE_TIMEOUT_MS, IDLE_TIMEOUT_MS, SESSIONS_MAX};
 use crate::trace;
 use crate::workload::convert::duration;
-
-/// The idle timeout of these sessions, in milliseconds.
-const IDLE_TIMEOUT_MS: u64 = 2_500;
 
 /// The name of the collection for the sessions of devices.
 pub(crate) const DEVICE_COLLECTION: &str = "devices";
@@ -87,8 +84,15 @@ impl SessionClient {
     /// ends. This needs an account that no other client changes, because such changes end sessions
     /// early.
     pub(crate) async fn use_sessions_until_expiry(&mut self, id: &str) {
-        let mut keys = Vec::new();
-        for _ in 0..=SESSIONS_MAX {
+        let mut keys: Vec<String> = Vec::new();
+        for count in 0..=SESSIONS_MAX {
+            // The oldest session is in use, so the last login must evict another one.
+            if let Some(first) = keys.first().cloned().filter(|_| count == SESSIONS_MAX) {
+                tokio::time::sleep(Duration::from_millis(SESSION_CHECK_PAUSE_MS)).await;
+                if let Some((_, slide)) = self.read_session(id, DEVICE_COLLECTION, &first).await {
+                    self.extend_session_expiry(id, slide).await;
+                }
+            }
             keys.extend(Box::pin(self.log_in_on_new_device(id)).await);
         }
         for key in &keys {
@@ -248,14 +252,23 @@ impl SessionClient {
                 self.account_name("-")
             ),
             new_key: key.clone(),
-            value: None,
+            first_key: device_of_session(old).into(),
             request_id: self.request_id(),
+            ..Default::default()
         };
         let (invoked, old) = (trace::now(), SessionOrStamp::Session(old.into()));
         let answer = self.client.rotate_session(request, &self.options).await;
         self.record_session_or_stamp_use(id, invoked, &old, &answer, &[]);
         self.record_session_ending_call(id, invoked, "rotation", EndScope::Only(old.clone()), &answer);
         let time = (invoked, trace::now());
+        // A session is too short for a reuse, unless the clocks are set back.
+        if answer
+            .as_ref()
+            .is_err_and(|error| error.reason == "SESSION_TOKEN_REUSED")
+        {
+            self.record_device_fact(id, &key, time, DeviceFact::Ended);
+        }
+        self.record_device_fact(id, &key, (invoked, return_time(&answer)?), DeviceFact::Rotated);
         self.record_requested_expiry(id, &key, time, millis(answer.ok()?.expire_time));
         self.record_device_session(id, time, key.clone(), old);
         Some(key)
