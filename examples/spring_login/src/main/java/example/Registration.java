@@ -18,6 +18,9 @@ class Registration {
   private static final Set<String> NO_CODE =
       Set.of("IDENTIFIER_NOT_FOUND", "IDENTIFIER_SPELLING_DIFFERS", "STATE_FORBIDS");
 
+  /** The restrictions that the owner of an account may have, and that a reset is for. */
+  private static final Set<String> NO_BANS = Set.of("login_failures", "credentials_outdated");
+
   private final Holdfast holdfast;
   private final Outbox outbox;
 
@@ -67,7 +70,7 @@ class Registration {
 
   /** The ban of whoever has typed in the address must not keep its owner out. */
   private static boolean isBarredStranger(LoginRecord found) {
-    return found.state() == AccountState.ACCOUNT_STATE_SUSPENDED && !found.identifierVerified();
+    return !found.identifierVerified() && !NO_BANS.containsAll(found.restrictions());
   }
 
   private boolean mailLink(LoginRecord found, String email) {

@@ -82,6 +82,11 @@ public final class Logins {
     return adding(OtherFactors.newBuilder().setFirstFactorVerified(true));
   }
 
+  /** The same for a login with a right second factor that Holdfast does not store, as by SMS. */
+  public Logins secondFactorVerified() {
+    return adding(OtherFactors.newBuilder().setSecondFactorVerified(true));
+  }
+
   /** The same for a login that needs no second factor, for a reason like {@code trusted_device}. */
   public Logins waivingSecondFactor(String why) {
     return adding(OtherFactors.newBuilder().setSecondFactorWaiver(why));
@@ -200,6 +205,16 @@ public final class Logins {
   /** As {@link #succeeded(String, String)}, without blocking. */
   public CompletableFuture<LoginOutcome> succeededAsync(String accountId, String method) {
     return recording(accountId, LoginResult.LOGIN_RESULT_SUCCESS, by(method)).handOver();
+  }
+
+  /** As {@link #succeeded(String, String)}, and uses up the record's pending login. */
+  public LoginOutcome succeeded(LoginRecord login, String method) {
+    return continuing(login).succeeded(login.accountId(), method);
+  }
+
+  /** As {@link #succeeded(LoginRecord, String)}, without blocking. */
+  public CompletableFuture<LoginOutcome> succeededAsync(LoginRecord login, String method) {
+    return continuing(login).succeededAsync(login.accountId(), method);
   }
 
   /**

@@ -106,6 +106,11 @@ public final class Sessions {
     return new Sessions(items, logins.firstFactorVerified(), mask, password, slides);
   }
 
+  /** The same for one login with a right second factor that Holdfast does not store, as by SMS. */
+  public Sessions secondFactorVerified() {
+    return new Sessions(items, logins.secondFactorVerified(), mask, password, slides);
+  }
+
   /** The same for a login that needs no second factor, for a reason like {@code trusted_device}. */
   public Sessions waivingSecondFactor(String why) {
     return new Sessions(items, logins.waivingSecondFactor(why), mask, password, slides);

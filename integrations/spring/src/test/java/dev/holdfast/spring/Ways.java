@@ -272,18 +272,19 @@ final class Ways {
 
   String person(Way way) {
     String id = "p" + ++people;
+    holdfast.accounts().create(id, draft -> draft.email(id + "@example.com"));
+    // The first proof of the address would remove earlier social logins.
+    test.resetPassword(id);
     holdfast
         .accounts()
-        .create(
+        .update(
             id,
             draft -> {
-              draft.email(id + "@example.com");
               draft.external(issuer.address, "sub-" + id).external("hub", "sub-" + id);
               if (way == Way.ORIGIN_OF_A_SWITCH) {
                 draft.set("admin", true);
               }
             });
-    test.resetPassword(id);
     if (way == Way.SECOND_FACTOR) {
       holdfast.credentials().add(id, new Factor.Totp(new byte[20]));
     }

@@ -93,10 +93,16 @@ class LoginServiceTest {
     codes.redeem("ada", CODE_PURPOSE_SET_PASSWORD, code, NEW);
     assertReason(
         "VERIFICATION_CODE_USED", () -> codes.redeem("ada", CODE_PURPOSE_SET_PASSWORD, code, OLD));
-    assertReason("ETAG_MISMATCH", () -> logins.succeeded("ada", Proof.password(old)));
-    assertReason("ETAG_MISMATCH", () -> credentials.replace("ada", old, old.factor()));
-    assertEquals(NEW, hash());
+    // The first proof of the address has revoked the password. A later reset replaces it.
+    assertReason("CREDENTIAL_NOT_FOUND", () -> logins.succeeded("ada", Proof.password(old)));
     assertTrue(ada().identifierVerified());
+    assertEquals(NEW, hash());
+    var first = ada().password().orElseThrow();
+    Code later = codes.create("ada", CODE_PURPOSE_SET_PASSWORD, "ada@example.com");
+    codes.redeem("ada", CODE_PURPOSE_SET_PASSWORD, later.value().text(), OLD);
+    assertReason("ETAG_MISMATCH", () -> logins.succeeded("ada", Proof.password(first)));
+    assertReason("ETAG_MISMATCH", () -> credentials.replace("ada", first, first.factor()));
+    assertEquals(OLD, hash());
   }
 
   @Test

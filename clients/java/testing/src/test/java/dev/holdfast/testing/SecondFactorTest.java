@@ -93,7 +93,8 @@ class SecondFactorTest {
         holdfast.items("web").waivingSecondFactor("staff").withSessionStamp(ada().sessionStamp());
     waived.put("ada", "put", "1");
     logins.complete("ada", "google", NewSession.of(waived, "completed", "1"));
-    assertEquals(5, web.list("ada").size());
+    web.secondFactorVerified().begin(logins.pending(pend()).orElseThrow(), "sms", "1");
+    assertEquals(6, web.list("ada").size());
   }
 
   @Test
