@@ -31,6 +31,7 @@ use super::retries::DeferredRetry;
 use super::sessions::{COLLECTION, collection_rules};
 use crate::cluster::Cluster;
 use crate::config::Configuration;
+use crate::history::LOGIN_ACCOUNT_PREFIX;
 
 /// The id of this module's random number stream, which keeps its choices independent of other
 /// modules.
@@ -221,7 +222,7 @@ impl Teller {
 
     /// Creates an account with a verified address and a password. Returns its id.
     async fn sign_up(&mut self, attributes: &[&str]) -> Story<String> {
-        let id = format!("guarded-{:x}", self.dice.below(1 << 60));
+        let id = format!("{LOGIN_ACCOUNT_PREFIX}{:x}", self.dice.below(1 << 60));
         let attribute = v1::Attribute {
             value: Some(v1::attribute::Value::StringValue(id.clone())),
             ..Default::default()
