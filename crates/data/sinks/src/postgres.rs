@@ -64,7 +64,7 @@ impl PostgresSink {
         let table = address.take_option("table")?;
         let table = Table::parse(table.as_deref().unwrap_or("accounts"))?;
         let server = PostgresServer::with_pg_environment(address, password)?;
-        let (connection, cursor) =
+        let (connection, cursor, has_rows) =
             opening::retry_first_connect(&server.name, connect_timeout, notify, || {
                 connect_and_prepare(&server, &table, options.has_logins)
             })
@@ -74,8 +74,7 @@ impl PostgresSink {
             table,
             states: options.states.to_vec(),
             connection: Some(connection),
-            // The stored cursor is empty if the table has no rows.
-            has_rows: !cursor.is_empty(),
+            has_rows,
             cursor,
             outage: Outage::new(notify),
             notify,
@@ -96,8 +95,7 @@ impl PostgresSink {
         if matches!(&moved, CursorUpdate::Mismatch(Some(stored)) if self.may_precede_last_written_cursor(stored))
         {
             transaction.rollback().await?;
-            self.cursor = self.table.prepare(&mut client).await?;
-            self.has_rows = !self.cursor.is_empty();
+            (self.cursor, self.has_rows) = self.table.prepare(&mut client).await?;
             self.connection = Some(client);
             (self.notify)(&format!(
                 "{}: the table has lost its last changes, as when a standby takes over; writing them again",
@@ -125,6 +123,9 @@ impl PostgresSink {
             }
         }
         let has_rows = self.table.has_rows(&transaction).await?;
+        if !has_rows {
+            self.table.mark_empty(&transaction, cursor).await?;
+        }
         transaction.commit().await?;
         self.has_rows = has_rows;
         self.connection = Some(client);
@@ -197,7 +198,9 @@ impl Sink for PostgresSink {
         let table = &self.table.name;
         Some(match refused {
             RefusedCursor::Expired => {
-                format!("empty the table {table} and run the command again, which copies all accounts")
+                format!(
+                    "drop or empty the table {table} and run the command again, which copies all accounts"
+                )
             }
             RefusedCursor::OtherStream => format!(
                 "the table {table} follows another cluster, realm or --state; name another one with ?table=NAME, \
@@ -207,16 +210,16 @@ impl Sink for PostgresSink {
     }
 }
 
-/// Connects, prepares the table and reads its position.
+/// Connects, prepares the table and reads its position and whether it has rows.
 async fn connect_and_prepare(
     server: &PostgresServer,
     table: &Table,
     has_logins: bool,
-) -> Result<(Client, Vec<u8>), AttemptError> {
+) -> Result<(Client, Vec<u8>, bool), AttemptError> {
     let mut client = server.connect().await?;
-    let cursor = table.prepare(&mut client).await?;
+    let (cursor, has_rows) = table.prepare(&mut client).await?;
     if has_logins {
         table.logins.prepare(&mut client).await?;
     }
-    Ok((client, cursor))
+    Ok((client, cursor, has_rows))
 }

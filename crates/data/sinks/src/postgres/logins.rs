@@ -5,7 +5,7 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Transaction};
 
 use super::rows::RowChanges;
-use super::table::read_columns;
+use super::table::{create_shared_table, read_columns};
 
 /// The table that holds the login events for all tables of accounts in the same schema. Its name is
 /// fixed, so that no purge deletes from a table of the user's own.
@@ -31,15 +31,19 @@ impl LoginTable {
     /// Creates the table if it is missing.
     pub(super) async fn prepare(&self, client: &mut Client) -> Result<(), AttemptError> {
         let (transaction, name) = (client.transaction().await?, &self.name);
-        if read_columns(&transaction, name).await?.is_empty() {
-            let create = format!(
-                "CREATE TABLE {name} (table_name text NOT NULL, event_id text NOT NULL, account_id text NOT NULL, \
-                 kind text NOT NULL, event_time timestamptz NOT NULL, event jsonb NOT NULL, \
-                 PRIMARY KEY (table_name, event_id)); CREATE INDEX ON {name} (account_id)"
-            );
-            transaction.batch_execute(&create).await?;
-        }
+        let create = format!(
+            "CREATE TABLE IF NOT EXISTS {name} (table_name text NOT NULL, event_id text NOT NULL, \
+             account_id text NOT NULL, kind text NOT NULL, event_time timestamptz NOT NULL, \
+             event jsonb NOT NULL, PRIMARY KEY (table_name, event_id)); \
+             CREATE INDEX IF NOT EXISTS {LOGIN_TABLE}_account_id_idx ON {name} (account_id)"
+        );
+        create_shared_table(&transaction, name, &create).await?;
         Ok(transaction.commit().await?)
+    }
+
+    /// Whether any run has created the table.
+    pub(super) async fn exists(&self, transaction: &Transaction<'_>) -> Result<bool, AttemptError> {
+        Ok(!read_columns(transaction, &self.name).await?.is_empty())
     }
 
     /// Adds the new events, and deletes those of erased accounts.
@@ -60,7 +64,7 @@ impl LoginTable {
                 .await?;
         }
         // A run without login events must still erase those of earlier runs.
-        if !rows.erased.is_empty() && !read_columns(transaction, name).await?.is_empty() {
+        if !rows.erased.is_empty() && self.exists(transaction).await? {
             let delete = format!("DELETE FROM {name} WHERE table_name = $1 AND account_id = ANY($2)");
             transaction
                 .execute_typed(&delete, &[(key, Type::TEXT), (&rows.erased, Type::TEXT_ARRAY)])

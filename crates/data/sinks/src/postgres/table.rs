@@ -10,6 +10,9 @@ use super::rows::RowChanges;
 /// The table that holds the cursors of all tables of accounts in the same schema.
 const CURSOR_TABLE: &str = "holdfast_cursors";
 
+/// The advisory lock under which shared tables are created. It spells `holdfast` in ASCII.
+const CREATION_LOCK: i64 = 0x686f_6c64_6661_7374;
+
 /// The maximum length of an SQL identifier. PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -72,30 +75,30 @@ impl Table {
         })
     }
 
-    /// Creates what is missing, and returns the stored cursor. It is empty if the table is new, or
-    /// has no rows. Users who want a new copy may empty the table instead of dropping it.
+    /// Creates what is missing. Returns the stored cursor, and whether the table has rows. The
+    /// cursor is empty if the table is new, or has no rows and was not [marked](Self::mark_empty).
+    /// So users who want a new copy may empty the table instead of dropping it.
     ///
     /// # Errors
     /// If the table exists and is not a copy of accounts.
-    pub(super) async fn prepare(&self, client: &mut Client) -> Result<Vec<u8>, AttemptError> {
+    pub(super) async fn prepare(&self, client: &mut Client) -> Result<(Vec<u8>, bool), AttemptError> {
         let transaction = client.transaction().await?;
         let Table { name, cursors, .. } = self;
-        if read_columns(&transaction, cursors).await?.is_empty() {
-            let create =
-                format!("CREATE TABLE {cursors} (table_name text PRIMARY KEY, cursor bytea NOT NULL)");
-            transaction.batch_execute(&create).await?;
-        }
+        let create = format!(
+            "CREATE TABLE IF NOT EXISTS {cursors} (table_name text PRIMARY KEY, cursor bytea NOT NULL)"
+        );
+        create_shared_table(&transaction, cursors, &create).await?;
         let found = read_columns(&transaction, name).await?;
+        let mut has_rows = false;
         let stored = if found.is_empty() {
             transaction.batch_execute(&self.create_table_sql()).await?;
             None
         } else {
-            let stored = self.read_cursor(&transaction).await?;
+            let stored = self.read_cursor(&transaction, &self.key).await?;
             self.check_columns(&found, stored.is_none())?;
-            match self.has_rows(&transaction).await? {
-                true => stored,
-                false => None,
-            }
+            has_rows = self.has_rows(&transaction).await?;
+            let mark = self.read_cursor(&transaction, &self.empty_mark_key()).await?;
+            stored.filter(|cursor| has_rows || mark.as_ref() == Some(cursor))
         };
         let cursor = match stored {
             Some(cursor) => cursor,
@@ -105,7 +108,26 @@ impl Table {
             }
         };
         transaction.commit().await?;
-        Ok(cursor)
+        Ok((cursor, has_rows))
+    }
+
+    /// Records that the table rightly has no rows at this cursor, so that the next run resumes
+    /// there. A new snapshot would skip login events, and the purges that must delete them.
+    pub(super) async fn mark_empty(
+        &self,
+        transaction: &Transaction<'_>,
+        cursor: &[u8],
+    ) -> Result<(), AttemptError> {
+        if self.logins.exists(transaction).await? {
+            self.store_cursor(transaction, &self.empty_mark_key(), cursor)
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The key of that mark in the table of cursors. No table's own key has a dot.
+    fn empty_mark_key(&self) -> String {
+        format!("{}.empty", self.key)
     }
 
     /// Stores an empty cursor for an empty table.
@@ -113,14 +135,23 @@ impl Table {
         if self.has_rows(transaction).await? {
             return Err(self.not_accounts_table_error("has rows that `holdfast watch` did not write"));
         }
+        self.store_cursor(transaction, &self.key, &[]).await
+    }
+
+    async fn store_cursor(
+        &self,
+        transaction: &Transaction<'_>,
+        key: &str,
+        cursor: &[u8],
+    ) -> Result<(), AttemptError> {
         // Upsert, because a dropped table of the same name may have left its cursor behind.
         let store = format!(
-            "INSERT INTO {} (table_name, cursor) VALUES ($1, '') \
+            "INSERT INTO {} (table_name, cursor) VALUES ($1, $2) \
              ON CONFLICT (table_name) DO UPDATE SET cursor = excluded.cursor",
             self.cursors
         );
         transaction
-            .execute_typed(&store, &[(&self.key, Type::TEXT)])
+            .execute_typed(&store, &[(&key, Type::TEXT), (&cursor, Type::BYTEA)])
             .await?;
         Ok(())
     }
@@ -151,7 +182,7 @@ impl Table {
         if moved > 0 {
             return Ok(CursorUpdate::Replaced);
         }
-        let stored = self.read_cursor(transaction).await?;
+        let stored = self.read_cursor(transaction, &self.key).await?;
         Ok(if stored.as_deref() == Some(to) {
             CursorUpdate::AlreadyReplaced
         } else {
@@ -179,15 +210,19 @@ impl Table {
         self.logins.write(transaction, rows).await
     }
 
-    /// The stored cursor. `None`: there is none for this table. If an earlier process was killed
+    /// The stored cursor. `None`: there is none for this key. If an earlier process was killed
     /// during its commit, this waits until that transaction has ended.
-    async fn read_cursor(&self, transaction: &Transaction<'_>) -> Result<Option<Vec<u8>>, AttemptError> {
+    async fn read_cursor(
+        &self,
+        transaction: &Transaction<'_>,
+        key: &str,
+    ) -> Result<Option<Vec<u8>>, AttemptError> {
         let select = format!(
             "SELECT cursor FROM {} WHERE table_name = $1 FOR UPDATE",
             self.cursors
         );
         let row = transaction
-            .query_typed_opt(&select, &[(&self.key, Type::TEXT)])
+            .query_typed_opt(&select, &[(&key, Type::TEXT)])
             .await?;
         Ok(row.map(|row| row.get(0)))
     }
@@ -241,6 +276,20 @@ impl Table {
             self.name
         )
     }
+}
+
+/// Runs `create` if a table is missing that several commands share. They may start at once, and
+/// `IF NOT EXISTS` alone does not see a table that is not committed yet.
+pub(super) async fn create_shared_table(
+    transaction: &Transaction<'_>,
+    table: &str,
+    create: &str,
+) -> Result<(), AttemptError> {
+    if read_columns(transaction, table).await?.is_empty() {
+        let locked = format!("SELECT pg_advisory_xact_lock({CREATION_LOCK}); {create}");
+        transaction.batch_execute(&locked).await?;
+    }
+    Ok(())
 }
 
 /// Name and type of each column of a table. Empty if it does not exist.
