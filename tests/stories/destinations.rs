@@ -1,5 +1,6 @@
 //! `holdfast watch --to` under load, while its server, the command itself and nodes are killed.
 
+mod logins;
 mod nats;
 mod postgres;
 

@@ -84,6 +84,10 @@ async fn a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password() {
     for id in people {
         tokens.push(log_in(&old, id).await);
     }
+    let first_token = tokens[0].clone();
+    let rotated = sessions(&old).rotate(&first_token, None).await;
+    tokens[0] = rotated.unwrap().unwrap().as_str().to_owned();
+    let grace_end = tokio::time::Instant::now() + Duration::from_secs(11);
     let (stamp, hour) = (
         record(&old, "ann").await.session_stamp,
         Duration::from_secs(3_600),
@@ -128,6 +132,10 @@ async fn a_replacement_ends_sessions_and_takes_no_rehash_for_a_new_password() {
         .await;
     start(&mut last).await;
     assert!(valid(&last, &tokens).await.is_empty());
+    // The restore has ended the session, so this is no reuse, even after the grace period.
+    tokio::time::sleep_until(grace_end).await;
+    let refreshed = sessions(&last).refresh(&first_token, &[]).await;
+    assert!(refreshed.unwrap().is_none());
     assert_ne!(record(&last, "ann").await.session_stamp, stamp);
     assert_eq!(valid(&last, &[log_in(&last, "ann").await]).await, ["ann"]);
 }

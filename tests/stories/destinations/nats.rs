@@ -82,7 +82,7 @@ async fn a_change_counts_as_published_only_if_the_stream_has_it() {
     }
 }
 
-async fn run(cluster: &Cluster, line: &str) {
+pub(super) async fn run(cluster: &Cluster, line: &str) {
     let output = cli::run(cluster, &line.split(' ').collect::<Vec<_>>()).await;
     assert_eq!(output.code, Some(0), "{line}: {}", output.stderr);
 }
@@ -108,7 +108,7 @@ async fn merged_accounts(cluster: &Cluster) {
 }
 
 /// The account and kind of each message that the stream still has.
-async fn left(stream: &Stream) -> Vec<String> {
+pub(super) async fn left(stream: &Stream) -> Vec<String> {
     let mut left = Vec::new();
     for sequence in 1..=stream.get_info().await.unwrap().state.last_sequence {
         if let Ok(message) = stream.get_raw_message(sequence).await {
