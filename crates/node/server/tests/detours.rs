@@ -312,7 +312,7 @@ async fn a_proof_for_one_mailbox_does_not_verify_another() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_application_extends_and_ends_sessions_but_swaps_no_key_for_its_own() {
+async fn an_application_ends_sessions_but_swaps_no_key_for_its_own() {
     let world = RoleCluster::new().await;
     let admin = world.secured.cluster.configs[&1].listen_admin();
     let [operator, login, application] = ["operator", "login", "application"].map(|caller| Api {
@@ -336,12 +336,25 @@ async fn an_application_extends_and_ends_sessions_but_swaps_no_key_for_its_own()
         assert_eq!(application.fails(verb, request.clone()).await, "ROLE_MISSING");
         login.ok(verb, request).await;
     }
-    application
-        .ok(
-            "UpdateItem",
-            json!({ "name": item("b"), "json": "2", "ttl": "60s" }),
-        )
-        .await;
+    let update = json!({ "name": item("b"), "json": "2", "ttl": "60s" });
+    assert_eq!(
+        application.fails("UpdateItem", update.clone()).await,
+        "ROLE_MISSING"
+    );
+
+    // The right to write still does not let it choose a key.
+    let roles = ["ROLE_APPLICATION", "ROLE_LOGIN"];
+    let sessions = json!({ "web": { "sessions": true, "defaultTtl": "600s", "writeRoles": roles } });
+    operator.set_rule("realms/default", "collections", sessions).await;
+    let writes = json!([{ "collection": "web", "key": "b", "take": true }, { "collection": "web", "key": "c", "json": "1" }]);
+    let put = json!({ "name": item("c"), "json": "1", "sessionStamp": stamp });
+    for (verb, request) in [
+        ("PutItem", put),
+        ("Transact", json!({ "name": ann, "writes": writes })),
+    ] {
+        assert_eq!(application.fails(verb, request).await, "ROLE_MISSING");
+    }
+    application.ok("UpdateItem", update).await;
     application.ok("DeleteItem", json!({ "name": item("b") })).await;
     application.ok("EndSessions", json!({ "name": ann })).await;
 }

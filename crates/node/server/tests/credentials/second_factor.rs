@@ -28,7 +28,7 @@ fn merged(mut request: Value, more: Value) -> Value {
 }
 
 fn passkey(second_factor: bool) -> Value {
-    json!({ "passkey": { "rawId": "a2V5", "publicKey": "a2V5", "secondFactor": second_factor } })
+    json!({ "passkey": { "rawId": "a2V5", "publicKey": "pQ==", "secondFactor": second_factor } })
 }
 
 impl Service {

@@ -99,7 +99,8 @@ async fn logins_reach_only_those_who_ask_in_order_with_changes() {
     api.ok("RecordLogin", retried).await;
     api.account(REALM, "cid").await;
     let mut guess = failure(BOB);
-    (guess["method"], guess["firstFactorVerified"]) = ("totp".into(), true.into());
+    guess["method"] = "totp".into();
+    guess["otherFactors"] = json!({ "firstFactorVerified": true });
     api.ok("RecordLogin", guess).await;
     api.log_in(ANN, "the-secret-key").await;
 

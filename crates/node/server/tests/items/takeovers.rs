@@ -88,7 +88,7 @@ async fn adding_any_credential_can_end_the_other_sessions() {
     let (_cluster, api) = start_cluster(1).await;
     for credential in [
         json!({ "recoveryCodes": { "codes": [{ "hash": fake_password_hash("code") }] } }),
-        json!({ "passkey": { "rawId": "AAECAwQFBgcICQoLDA0ODw==", "publicKey": "AAECAwQFBgcICQoLDA0ODw==" } }),
+        json!({ "passkey": { "rawId": "AAECAwQFBgcICQoLDA0ODw==", "publicKey": "pQ==" } }),
         json!({ "totp": { "secret": "AAECAwQFBgcICQoLDA0ODxAREhM=" } }),
     ] {
         for key in ["stranger", "owner"] {

@@ -195,6 +195,11 @@ fn mutations_carry_their_id_and_context_and_reads_their_consistency() {
                 (_, "BatchChangeAccounts" | "BatchTransact") => {}
                 // Keys are never read stale, and a consumer's position only moves forward.
                 (_, "BatchGetPurposeKeys" | "AcknowledgeChanges") => {}
+                // A stale read could issue a token after a ban.
+                (_, "BeginLogin") => {
+                    assert!(field(request, "consistency").is_none(), "{what}");
+                    continue;
+                }
                 (_, _) if is_read => assert!(has("consistency", Type::Message), "{what}"),
                 // A login is not a change, so no change event records its actor.
                 (_, "RecordLogin" | "CompleteLogin") => assert!(has("request_id", Type::String), "{what}"),
