@@ -389,12 +389,12 @@ class StampIT {
     var address = new InetSocketAddress("127.0.0.1", 0);
     Server server = NettyServerBuilder.forAddress(address).addService(records).build().start();
     try {
-      Realm old = new Realm(keycloak, "old", "old");
+      Realm old = new Realm(keycloak, "dated", "dated");
       old.create(List.of());
-      ObjectNode component = keycloak.component("old", "keycloak");
+      ObjectNode component = keycloak.component("dated", "keycloak");
       component.putObject("config").putArray("endpoints").add("127.0.0.1:" + server.getPort());
       old.admin("POST", "/components", component);
-      assertThrows(IllegalStateException.class, () -> old.admin("GET", "/users/f:old:ada", ""));
+      assertThrows(IllegalStateException.class, () -> old.admin("GET", "/users/f:dated:ada", ""));
       Processes.await("the log", () -> keycloak.log().contains("older than this provider"));
       old.admin("DELETE", "", "");
     } finally {
