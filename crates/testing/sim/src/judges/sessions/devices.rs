@@ -113,9 +113,12 @@ fn check_missing_session<'e>(
         };
         is_later && *name != device && other.invoked <= event.returned
     };
-    // A concurrent login may also explain an eviction, even if the server evaluated that login
-    // before the evicted session was created.
-    let overlaps = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
+    let devices = |is_chosen: &dyn Fn(&(&SessionEvent, &str, &DeviceFact)) -> bool| -> BTreeSet<&str> {
+        let chosen = device_facts(own.iter().copied()).filter(|one| is_chosen(one));
+        chosen.map(|(_, name, _)| name).collect()
+    };
+    // The login that evicts a session stays, even if a wrong clock makes it look older.
+    let may_evict = |(other, name, fact): &(&SessionEvent, &str, &DeviceFact)| {
         let is_own_login = |(own, fact): &(&SessionEvent, &DeviceFact)| {
             matches!(fact, DeviceFact::Began(_)) && own.invoked <= other.returned
         };
@@ -124,8 +127,9 @@ fn check_missing_session<'e>(
             && other.invoked <= event.returned
             && same.iter().any(is_own_login)
     };
-    let newer = device_facts(own.iter().copied()).filter(|one| may_be_newer(one) || overlaps(one));
-    if newer.map(|(_, name, _)| name).collect::<BTreeSet<_>>().len() >= SESSIONS_MAX {
+    let newer = devices(&may_be_newer);
+    let fills_up = |login: &&str| newer.len() + usize::from(!newer.contains(login)) >= SESSIONS_MAX;
+    if devices(&may_evict).iter().any(fills_up) {
         return None;
     }
     device_facts(all).find_map(|(other, _, fact)| match fact {
