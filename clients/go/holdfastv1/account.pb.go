@@ -263,6 +263,10 @@ type Account struct {
 	// Until when UndoMerge can separate the two accounts again, unless the other one is purged first.
 	// Unset: it cannot, because this account was restored or the other one was purged.
 	MergeUndoTime *timestamppb.Timestamp `protobuf:"bytes,19,opt,name=merge_undo_time,json=mergeUndoTime,proto3" json:"merge_undo_time,omitempty"`
+	// When SecureAccount last handled a takeover, or the first proof of an address revoked what a
+	// stranger may have set up. A system that keeps ways into this account of its own must remove
+	// them when this changes. Unset: never.
+	SecureTime    *timestamppb.Timestamp `protobuf:"bytes,20,opt,name=secure_time,json=secureTime,proto3" json:"secure_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -426,6 +430,13 @@ func (x *Account) GetMergedInto() string {
 func (x *Account) GetMergeUndoTime() *timestamppb.Timestamp {
 	if x != nil {
 		return x.MergeUndoTime
+	}
+	return nil
+}
+
+func (x *Account) GetSecureTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SecureTime
 	}
 	return nil
 }
@@ -1099,7 +1110,7 @@ var File_holdfast_v1_account_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_account_proto_rawDesc = "" +
 	"\n" +
-	"\x19holdfast/v1/account.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x82\t\n" +
+	"\x19holdfast/v1/account.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc5\t\n" +
 	"\aAccount\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\bR\x04name\x12#\n" +
 	"\n" +
@@ -1129,7 +1140,9 @@ const file_holdfast_v1_account_proto_rawDesc = "" +
 	"legalHolds\x12%\n" +
 	"\vmerged_into\x18\x12 \x01(\tB\x04\xe2A\x01\x03R\n" +
 	"mergedInto\x12H\n" +
-	"\x0fmerge_undo_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\rmergeUndoTime\x1aU\n" +
+	"\x0fmerge_undo_time\x18\x13 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\rmergeUndoTime\x12A\n" +
+	"\vsecure_time\x18\x14 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\n" +
+	"secureTime\x1aU\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\x1a9\n" +
@@ -1254,24 +1267,25 @@ var file_holdfast_v1_account_proto_depIdxs = []int32{
 	13, // 8: holdfast.v1.Account.purge_time:type_name -> google.protobuf.Timestamp
 	10, // 9: holdfast.v1.Account.legal_holds:type_name -> holdfast.v1.LegalHold
 	13, // 10: holdfast.v1.Account.merge_undo_time:type_name -> google.protobuf.Timestamp
-	1,  // 11: holdfast.v1.Identifier.kind:type_name -> holdfast.v1.IdentifierKind
-	5,  // 12: holdfast.v1.Identifier.verification:type_name -> holdfast.v1.Verification
-	13, // 13: holdfast.v1.Identifier.create_time:type_name -> google.protobuf.Timestamp
-	2,  // 14: holdfast.v1.Verification.state:type_name -> holdfast.v1.VerificationState
-	13, // 15: holdfast.v1.Verification.verify_time:type_name -> google.protobuf.Timestamp
-	1,  // 16: holdfast.v1.IdentifierReference.kind:type_name -> holdfast.v1.IdentifierKind
-	13, // 17: holdfast.v1.Attribute.timestamp_value:type_name -> google.protobuf.Timestamp
-	8,  // 18: holdfast.v1.Attribute.string_list_value:type_name -> holdfast.v1.StringList
-	13, // 19: holdfast.v1.Attribute.update_time:type_name -> google.protobuf.Timestamp
-	13, // 20: holdfast.v1.Restriction.create_time:type_name -> google.protobuf.Timestamp
-	13, // 21: holdfast.v1.Restriction.expire_time:type_name -> google.protobuf.Timestamp
-	13, // 22: holdfast.v1.LegalHold.create_time:type_name -> google.protobuf.Timestamp
-	7,  // 23: holdfast.v1.Account.AttributesEntry.value:type_name -> holdfast.v1.Attribute
-	24, // [24:24] is the sub-list for method output_type
-	24, // [24:24] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	13, // 11: holdfast.v1.Account.secure_time:type_name -> google.protobuf.Timestamp
+	1,  // 12: holdfast.v1.Identifier.kind:type_name -> holdfast.v1.IdentifierKind
+	5,  // 13: holdfast.v1.Identifier.verification:type_name -> holdfast.v1.Verification
+	13, // 14: holdfast.v1.Identifier.create_time:type_name -> google.protobuf.Timestamp
+	2,  // 15: holdfast.v1.Verification.state:type_name -> holdfast.v1.VerificationState
+	13, // 16: holdfast.v1.Verification.verify_time:type_name -> google.protobuf.Timestamp
+	1,  // 17: holdfast.v1.IdentifierReference.kind:type_name -> holdfast.v1.IdentifierKind
+	13, // 18: holdfast.v1.Attribute.timestamp_value:type_name -> google.protobuf.Timestamp
+	8,  // 19: holdfast.v1.Attribute.string_list_value:type_name -> holdfast.v1.StringList
+	13, // 20: holdfast.v1.Attribute.update_time:type_name -> google.protobuf.Timestamp
+	13, // 21: holdfast.v1.Restriction.create_time:type_name -> google.protobuf.Timestamp
+	13, // 22: holdfast.v1.Restriction.expire_time:type_name -> google.protobuf.Timestamp
+	13, // 23: holdfast.v1.LegalHold.create_time:type_name -> google.protobuf.Timestamp
+	7,  // 24: holdfast.v1.Account.AttributesEntry.value:type_name -> holdfast.v1.Attribute
+	25, // [25:25] is the sub-list for method output_type
+	25, // [25:25] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_account_proto_init() }

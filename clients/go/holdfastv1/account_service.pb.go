@@ -800,7 +800,8 @@ func (x *LookupAccountResponse) GetMatchedIdentifier() *Identifier {
 type UpdateAccountRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `name` selects the account. The fields in `update_mask` hold their new values. Output-only
-	// fields are ignored, `account.etag` too. The request's own `etag` makes the change conditional.
+	// fields are ignored. But `account.etag` is the condition if the request has no `etag`. If it has
+	// one, the two must not differ.
 	Account *Account `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"`
 	// The fields of `account` to change: any of `display_name`, `locale`, `time_zone`, `labels` and
 	// `restrictions`. Any other path is INVALID_ARGUMENT. A field that is in the mask but not set in
@@ -820,9 +821,12 @@ type UpdateAccountRequest struct {
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,7,opt,name=context,proto3" json:"context,omitempty"`
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
-	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,8,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,8,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	// The codes of the restrictions that this update may remove or shorten. Errors:
+	// RESTRICTION_WEAKENED, if it would do that to another one.
+	LiftRestrictions []string `protobuf:"bytes,9,rep,name=lift_restrictions,json=liftRestrictions,proto3" json:"lift_restrictions,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *UpdateAccountRequest) Reset() {
@@ -911,6 +915,13 @@ func (x *UpdateAccountRequest) GetReadMask() *fieldmaskpb.FieldMask {
 	return nil
 }
 
+func (x *UpdateAccountRequest) GetLiftRestrictions() []string {
+	if x != nil {
+		return x.LiftRestrictions
+	}
+	return nil
+}
+
 // Response of UpdateAccount.
 type UpdateAccountResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -991,7 +1002,9 @@ type ChangeIdentifiersRequest struct {
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,5,opt,name=context,proto3" json:"context,omitempty"`
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
-	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,6,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,6,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	// A session that stays, for a person who unlinks their own social login.
+	KeptSession   *KeptSession `protobuf:"bytes,7,opt,name=kept_session,json=keptSession,proto3" json:"kept_session,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1064,6 +1077,13 @@ func (x *ChangeIdentifiersRequest) GetContext() *RequestContext {
 func (x *ChangeIdentifiersRequest) GetReadMask() *fieldmaskpb.FieldMask {
 	if x != nil {
 		return x.ReadMask
+	}
+	return nil
+}
+
+func (x *ChangeIdentifiersRequest) GetKeptSession() *KeptSession {
+	if x != nil {
+		return x.KeptSession
 	}
 	return nil
 }
@@ -2320,6 +2340,9 @@ type ImportOptions struct {
 	// With the mode MIRROR: the `generation` of the realm's `mirror`. Once the realm has another, the
 	// stream ends with REALM_MIRRORED, and none of its items takes effect any more.
 	MirrorGeneration uint64 `protobuf:"varint,6,opt,name=mirror_generation,json=mirrorGeneration,proto3" json:"mirror_generation,omitempty"`
+	// With the mode UPSERT or PATCH: items may remove and shorten restrictions. Without it, UPSERT
+	// rejects such an item with RESTRICTION_WEAKENED, and PATCH keeps the later end.
+	LiftRestrictions bool `protobuf:"varint,7,opt,name=lift_restrictions,json=liftRestrictions,proto3" json:"lift_restrictions,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2394,6 +2417,13 @@ func (x *ImportOptions) GetMirrorGeneration() uint64 {
 		return x.MirrorGeneration
 	}
 	return 0
+}
+
+func (x *ImportOptions) GetLiftRestrictions() bool {
+	if x != nil {
+		return x.LiftRestrictions
+	}
+	return false
 }
 
 // One account to import.
@@ -3284,7 +3314,7 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\x15LookupAccountResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12F\n" +
-	"\x12matched_identifier\x18\x03 \x01(\v2\x17.holdfast.v1.IdentifierR\x11matchedIdentifier\"\xba\x04\n" +
+	"\x12matched_identifier\x18\x03 \x01(\v2\x17.holdfast.v1.IdentifierR\x11matchedIdentifier\"\xed\x04\n" +
 	"\x14UpdateAccountRequest\x124\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountB\x04\xe2A\x01\x02R\aaccount\x12A\n" +
 	"\vupdate_mask\x18\x02 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\n" +
@@ -3295,14 +3325,15 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x06 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\a \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
-	"\tread_mask\x18\b \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x1aX\n" +
+	"\tread_mask\x18\b \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x121\n" +
+	"\x11lift_restrictions\x18\t \x03(\tB\x04\xe2A\x01\x01R\x10liftRestrictions\x1aX\n" +
 	"\x12SetAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\"\x90\x01\n" +
 	"\x15UpdateAccountResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xae\x02\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xf1\x02\n" +
 	"\x18ChangeIdentifiersRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12=\n" +
 	"\achanges\x18\x02 \x03(\v2\x1d.holdfast.v1.IdentifierChangeB\x04\xe2A\x01\x02R\achanges\x12\x18\n" +
@@ -3310,7 +3341,8 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x04 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x05 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
-	"\tread_mask\x18\x06 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\xf8\x01\n" +
+	"\tread_mask\x18\x06 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12A\n" +
+	"\fkept_session\x18\a \x01(\v2\x18.holdfast.v1.KeptSessionB\x04\xe2A\x01\x01R\vkeptSession\"\xf8\x01\n" +
 	"\x10IdentifierChange\x12+\n" +
 	"\x03add\x18\x01 \x01(\v2\x17.holdfast.v1.IdentifierH\x00R\x03add\x12:\n" +
 	"\x06remove\x18\x02 \x01(\v2 .holdfast.v1.IdentifierReferenceH\x00R\x06remove\x12>\n" +
@@ -3386,14 +3418,15 @@ const file_holdfast_v1_account_service_proto_rawDesc = "" +
 	"\x05batch\x18\x02 \x01(\v2\x18.holdfast.v1.ImportBatchH\x00R\x05batchB\t\n" +
 	"\apayload\"B\n" +
 	"\vImportBatch\x123\n" +
-	"\x05items\x18\x01 \x03(\v2\x17.holdfast.v1.ImportItemB\x04\xe2A\x01\x02R\x05items\"\x93\x02\n" +
+	"\x05items\x18\x01 \x03(\v2\x17.holdfast.v1.ImportItemB\x04\xe2A\x01\x02R\x05items\"\xc6\x02\n" +
 	"\rImportOptions\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12!\n" +
 	"\timport_id\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\bimportId\x121\n" +
 	"\x04mode\x18\x03 \x01(\x0e2\x17.holdfast.v1.ImportModeB\x04\xe2A\x01\x02R\x04mode\x12;\n" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12\x1e\n" +
 	"\arestore\x18\x05 \x01(\bB\x04\xe2A\x01\x01R\arestore\x121\n" +
-	"\x11mirror_generation\x18\x06 \x01(\x04B\x04\xe2A\x01\x01R\x10mirrorGeneration\"\x8b\x03\n" +
+	"\x11mirror_generation\x18\x06 \x01(\x04B\x04\xe2A\x01\x01R\x10mirrorGeneration\x121\n" +
+	"\x11lift_restrictions\x18\a \x01(\bB\x04\xe2A\x01\x01R\x10liftRestrictions\"\x8b\x03\n" +
 	"\n" +
 	"ImportItem\x12\x1a\n" +
 	"\x05index\x18\x01 \x01(\x04B\x04\xe2A\x01\x02R\x05index\x12#\n" +
@@ -3560,18 +3593,19 @@ var file_holdfast_v1_account_service_proto_goTypes = []any{
 	(*Consistency)(nil),                 // 45: holdfast.v1.Consistency
 	(*IdentifierReference)(nil),         // 46: holdfast.v1.IdentifierReference
 	(*Identifier)(nil),                  // 47: holdfast.v1.Identifier
-	(*BatchError)(nil),                  // 48: holdfast.v1.BatchError
-	(AccountState)(0),                   // 49: holdfast.v1.AccountState
-	(*Credential)(nil),                  // 50: holdfast.v1.Credential
-	(*AccountSecrets)(nil),              // 51: holdfast.v1.AccountSecrets
-	(Reason)(0),                         // 52: holdfast.v1.Reason
-	(*FieldViolation)(nil),              // 53: holdfast.v1.FieldViolation
-	(*Realm)(nil),                       // 54: holdfast.v1.Realm
-	(*Attribute)(nil),                   // 55: holdfast.v1.Attribute
-	(*BatchLookupAccountsRequest)(nil),  // 56: holdfast.v1.BatchLookupAccountsRequest
-	(*SearchAccountsRequest)(nil),       // 57: holdfast.v1.SearchAccountsRequest
-	(*BatchLookupAccountsResponse)(nil), // 58: holdfast.v1.BatchLookupAccountsResponse
-	(*SearchAccountsResponse)(nil),      // 59: holdfast.v1.SearchAccountsResponse
+	(*KeptSession)(nil),                 // 48: holdfast.v1.KeptSession
+	(*BatchError)(nil),                  // 49: holdfast.v1.BatchError
+	(AccountState)(0),                   // 50: holdfast.v1.AccountState
+	(*Credential)(nil),                  // 51: holdfast.v1.Credential
+	(*AccountSecrets)(nil),              // 52: holdfast.v1.AccountSecrets
+	(Reason)(0),                         // 53: holdfast.v1.Reason
+	(*FieldViolation)(nil),              // 54: holdfast.v1.FieldViolation
+	(*Realm)(nil),                       // 55: holdfast.v1.Realm
+	(*Attribute)(nil),                   // 56: holdfast.v1.Attribute
+	(*BatchLookupAccountsRequest)(nil),  // 57: holdfast.v1.BatchLookupAccountsRequest
+	(*SearchAccountsRequest)(nil),       // 58: holdfast.v1.SearchAccountsRequest
+	(*BatchLookupAccountsResponse)(nil), // 59: holdfast.v1.BatchLookupAccountsResponse
+	(*SearchAccountsResponse)(nil),      // 60: holdfast.v1.SearchAccountsResponse
 }
 var file_holdfast_v1_account_service_proto_depIdxs = []int32{
 	42, // 0: holdfast.v1.CreateAccountRequest.account:type_name -> holdfast.v1.Account
@@ -3598,92 +3632,93 @@ var file_holdfast_v1_account_service_proto_depIdxs = []int32{
 	14, // 21: holdfast.v1.ChangeIdentifiersRequest.changes:type_name -> holdfast.v1.IdentifierChange
 	43, // 22: holdfast.v1.ChangeIdentifiersRequest.context:type_name -> holdfast.v1.RequestContext
 	44, // 23: holdfast.v1.ChangeIdentifiersRequest.read_mask:type_name -> google.protobuf.FieldMask
-	47, // 24: holdfast.v1.IdentifierChange.add:type_name -> holdfast.v1.Identifier
-	46, // 25: holdfast.v1.IdentifierChange.remove:type_name -> holdfast.v1.IdentifierReference
-	16, // 26: holdfast.v1.IdentifierChange.replace:type_name -> holdfast.v1.IdentifierReplacement
-	15, // 27: holdfast.v1.IdentifierChange.move:type_name -> holdfast.v1.IdentifierMove
-	46, // 28: holdfast.v1.IdentifierMove.identifier:type_name -> holdfast.v1.IdentifierReference
-	46, // 29: holdfast.v1.IdentifierReplacement.old_identifier:type_name -> holdfast.v1.IdentifierReference
-	47, // 30: holdfast.v1.IdentifierReplacement.new_identifier:type_name -> holdfast.v1.Identifier
-	42, // 31: holdfast.v1.ChangeIdentifiersResponse.account:type_name -> holdfast.v1.Account
-	43, // 32: holdfast.v1.DeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	44, // 33: holdfast.v1.DeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	42, // 34: holdfast.v1.DeleteAccountResponse.account:type_name -> holdfast.v1.Account
-	43, // 35: holdfast.v1.UndeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	44, // 36: holdfast.v1.UndeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	42, // 37: holdfast.v1.UndeleteAccountResponse.account:type_name -> holdfast.v1.Account
-	23, // 38: holdfast.v1.BatchChangeAccountsRequest.changes:type_name -> holdfast.v1.BatchedChange
-	3,  // 39: holdfast.v1.BatchedChange.create:type_name -> holdfast.v1.CreateAccountRequest
-	11, // 40: holdfast.v1.BatchedChange.update:type_name -> holdfast.v1.UpdateAccountRequest
-	13, // 41: holdfast.v1.BatchedChange.change_identifiers:type_name -> holdfast.v1.ChangeIdentifiersRequest
-	18, // 42: holdfast.v1.BatchedChange.delete:type_name -> holdfast.v1.DeleteAccountRequest
-	20, // 43: holdfast.v1.BatchedChange.undelete:type_name -> holdfast.v1.UndeleteAccountRequest
-	25, // 44: holdfast.v1.BatchChangeAccountsResponse.results:type_name -> holdfast.v1.BatchChangeResult
-	42, // 45: holdfast.v1.BatchChangeResult.account:type_name -> holdfast.v1.Account
-	48, // 46: holdfast.v1.BatchChangeResult.error:type_name -> holdfast.v1.BatchError
-	49, // 47: holdfast.v1.ListAccountsRequest.states:type_name -> holdfast.v1.AccountState
-	45, // 48: holdfast.v1.ListAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
-	44, // 49: holdfast.v1.ListAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	42, // 50: holdfast.v1.ListAccountsResponse.accounts:type_name -> holdfast.v1.Account
-	30, // 51: holdfast.v1.ImportAccountsRequest.options:type_name -> holdfast.v1.ImportOptions
-	29, // 52: holdfast.v1.ImportAccountsRequest.batch:type_name -> holdfast.v1.ImportBatch
-	31, // 53: holdfast.v1.ImportBatch.items:type_name -> holdfast.v1.ImportItem
-	0,  // 54: holdfast.v1.ImportOptions.mode:type_name -> holdfast.v1.ImportMode
-	43, // 55: holdfast.v1.ImportOptions.context:type_name -> holdfast.v1.RequestContext
-	42, // 56: holdfast.v1.ImportItem.account:type_name -> holdfast.v1.Account
-	50, // 57: holdfast.v1.ImportItem.credentials:type_name -> holdfast.v1.Credential
-	51, // 58: holdfast.v1.ImportItem.secrets:type_name -> holdfast.v1.AccountSecrets
-	1,  // 59: holdfast.v1.ImportItem.source_row:type_name -> holdfast.v1.SourceRow
-	33, // 60: holdfast.v1.ImportAccountsResponse.header:type_name -> holdfast.v1.ImportHeader
-	34, // 61: holdfast.v1.ImportAccountsResponse.batch:type_name -> holdfast.v1.ImportResultBatch
-	35, // 62: holdfast.v1.ImportResultBatch.results:type_name -> holdfast.v1.ImportItemResult
-	52, // 63: holdfast.v1.ImportItemResult.reason:type_name -> holdfast.v1.Reason
-	53, // 64: holdfast.v1.ImportItemResult.violations:type_name -> holdfast.v1.FieldViolation
-	2,  // 65: holdfast.v1.ImportItemResult.action:type_name -> holdfast.v1.ImportAction
-	49, // 66: holdfast.v1.ExportAccountsRequest.states:type_name -> holdfast.v1.AccountState
-	45, // 67: holdfast.v1.ExportAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
-	44, // 68: holdfast.v1.ExportAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	43, // 69: holdfast.v1.ExportAccountsRequest.context:type_name -> holdfast.v1.RequestContext
-	38, // 70: holdfast.v1.ExportAccountsResponse.header:type_name -> holdfast.v1.ExportHeader
-	40, // 71: holdfast.v1.ExportAccountsResponse.batch:type_name -> holdfast.v1.ExportBatch
-	39, // 72: holdfast.v1.ExportHeader.positions:type_name -> holdfast.v1.ShardPosition
-	54, // 73: holdfast.v1.ExportHeader.realm:type_name -> holdfast.v1.Realm
-	42, // 74: holdfast.v1.ExportBatch.accounts:type_name -> holdfast.v1.Account
-	51, // 75: holdfast.v1.ExportBatch.secrets:type_name -> holdfast.v1.AccountSecrets
-	55, // 76: holdfast.v1.UpdateAccountRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	3,  // 77: holdfast.v1.AccountService.CreateAccount:input_type -> holdfast.v1.CreateAccountRequest
-	5,  // 78: holdfast.v1.AccountService.GetAccount:input_type -> holdfast.v1.GetAccountRequest
-	7,  // 79: holdfast.v1.AccountService.BatchGetAccounts:input_type -> holdfast.v1.BatchGetAccountsRequest
-	9,  // 80: holdfast.v1.AccountService.LookupAccount:input_type -> holdfast.v1.LookupAccountRequest
-	56, // 81: holdfast.v1.AccountService.BatchLookupAccounts:input_type -> holdfast.v1.BatchLookupAccountsRequest
-	11, // 82: holdfast.v1.AccountService.UpdateAccount:input_type -> holdfast.v1.UpdateAccountRequest
-	13, // 83: holdfast.v1.AccountService.ChangeIdentifiers:input_type -> holdfast.v1.ChangeIdentifiersRequest
-	18, // 84: holdfast.v1.AccountService.DeleteAccount:input_type -> holdfast.v1.DeleteAccountRequest
-	20, // 85: holdfast.v1.AccountService.UndeleteAccount:input_type -> holdfast.v1.UndeleteAccountRequest
-	22, // 86: holdfast.v1.AccountService.BatchChangeAccounts:input_type -> holdfast.v1.BatchChangeAccountsRequest
-	26, // 87: holdfast.v1.AccountService.ListAccounts:input_type -> holdfast.v1.ListAccountsRequest
-	57, // 88: holdfast.v1.AccountService.SearchAccounts:input_type -> holdfast.v1.SearchAccountsRequest
-	28, // 89: holdfast.v1.AccountService.ImportAccounts:input_type -> holdfast.v1.ImportAccountsRequest
-	36, // 90: holdfast.v1.AccountService.ExportAccounts:input_type -> holdfast.v1.ExportAccountsRequest
-	4,  // 91: holdfast.v1.AccountService.CreateAccount:output_type -> holdfast.v1.CreateAccountResponse
-	6,  // 92: holdfast.v1.AccountService.GetAccount:output_type -> holdfast.v1.GetAccountResponse
-	8,  // 93: holdfast.v1.AccountService.BatchGetAccounts:output_type -> holdfast.v1.BatchGetAccountsResponse
-	10, // 94: holdfast.v1.AccountService.LookupAccount:output_type -> holdfast.v1.LookupAccountResponse
-	58, // 95: holdfast.v1.AccountService.BatchLookupAccounts:output_type -> holdfast.v1.BatchLookupAccountsResponse
-	12, // 96: holdfast.v1.AccountService.UpdateAccount:output_type -> holdfast.v1.UpdateAccountResponse
-	17, // 97: holdfast.v1.AccountService.ChangeIdentifiers:output_type -> holdfast.v1.ChangeIdentifiersResponse
-	19, // 98: holdfast.v1.AccountService.DeleteAccount:output_type -> holdfast.v1.DeleteAccountResponse
-	21, // 99: holdfast.v1.AccountService.UndeleteAccount:output_type -> holdfast.v1.UndeleteAccountResponse
-	24, // 100: holdfast.v1.AccountService.BatchChangeAccounts:output_type -> holdfast.v1.BatchChangeAccountsResponse
-	27, // 101: holdfast.v1.AccountService.ListAccounts:output_type -> holdfast.v1.ListAccountsResponse
-	59, // 102: holdfast.v1.AccountService.SearchAccounts:output_type -> holdfast.v1.SearchAccountsResponse
-	32, // 103: holdfast.v1.AccountService.ImportAccounts:output_type -> holdfast.v1.ImportAccountsResponse
-	37, // 104: holdfast.v1.AccountService.ExportAccounts:output_type -> holdfast.v1.ExportAccountsResponse
-	91, // [91:105] is the sub-list for method output_type
-	77, // [77:91] is the sub-list for method input_type
-	77, // [77:77] is the sub-list for extension type_name
-	77, // [77:77] is the sub-list for extension extendee
-	0,  // [0:77] is the sub-list for field type_name
+	48, // 24: holdfast.v1.ChangeIdentifiersRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	47, // 25: holdfast.v1.IdentifierChange.add:type_name -> holdfast.v1.Identifier
+	46, // 26: holdfast.v1.IdentifierChange.remove:type_name -> holdfast.v1.IdentifierReference
+	16, // 27: holdfast.v1.IdentifierChange.replace:type_name -> holdfast.v1.IdentifierReplacement
+	15, // 28: holdfast.v1.IdentifierChange.move:type_name -> holdfast.v1.IdentifierMove
+	46, // 29: holdfast.v1.IdentifierMove.identifier:type_name -> holdfast.v1.IdentifierReference
+	46, // 30: holdfast.v1.IdentifierReplacement.old_identifier:type_name -> holdfast.v1.IdentifierReference
+	47, // 31: holdfast.v1.IdentifierReplacement.new_identifier:type_name -> holdfast.v1.Identifier
+	42, // 32: holdfast.v1.ChangeIdentifiersResponse.account:type_name -> holdfast.v1.Account
+	43, // 33: holdfast.v1.DeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 34: holdfast.v1.DeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 35: holdfast.v1.DeleteAccountResponse.account:type_name -> holdfast.v1.Account
+	43, // 36: holdfast.v1.UndeleteAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	44, // 37: holdfast.v1.UndeleteAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 38: holdfast.v1.UndeleteAccountResponse.account:type_name -> holdfast.v1.Account
+	23, // 39: holdfast.v1.BatchChangeAccountsRequest.changes:type_name -> holdfast.v1.BatchedChange
+	3,  // 40: holdfast.v1.BatchedChange.create:type_name -> holdfast.v1.CreateAccountRequest
+	11, // 41: holdfast.v1.BatchedChange.update:type_name -> holdfast.v1.UpdateAccountRequest
+	13, // 42: holdfast.v1.BatchedChange.change_identifiers:type_name -> holdfast.v1.ChangeIdentifiersRequest
+	18, // 43: holdfast.v1.BatchedChange.delete:type_name -> holdfast.v1.DeleteAccountRequest
+	20, // 44: holdfast.v1.BatchedChange.undelete:type_name -> holdfast.v1.UndeleteAccountRequest
+	25, // 45: holdfast.v1.BatchChangeAccountsResponse.results:type_name -> holdfast.v1.BatchChangeResult
+	42, // 46: holdfast.v1.BatchChangeResult.account:type_name -> holdfast.v1.Account
+	49, // 47: holdfast.v1.BatchChangeResult.error:type_name -> holdfast.v1.BatchError
+	50, // 48: holdfast.v1.ListAccountsRequest.states:type_name -> holdfast.v1.AccountState
+	45, // 49: holdfast.v1.ListAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 50: holdfast.v1.ListAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	42, // 51: holdfast.v1.ListAccountsResponse.accounts:type_name -> holdfast.v1.Account
+	30, // 52: holdfast.v1.ImportAccountsRequest.options:type_name -> holdfast.v1.ImportOptions
+	29, // 53: holdfast.v1.ImportAccountsRequest.batch:type_name -> holdfast.v1.ImportBatch
+	31, // 54: holdfast.v1.ImportBatch.items:type_name -> holdfast.v1.ImportItem
+	0,  // 55: holdfast.v1.ImportOptions.mode:type_name -> holdfast.v1.ImportMode
+	43, // 56: holdfast.v1.ImportOptions.context:type_name -> holdfast.v1.RequestContext
+	42, // 57: holdfast.v1.ImportItem.account:type_name -> holdfast.v1.Account
+	51, // 58: holdfast.v1.ImportItem.credentials:type_name -> holdfast.v1.Credential
+	52, // 59: holdfast.v1.ImportItem.secrets:type_name -> holdfast.v1.AccountSecrets
+	1,  // 60: holdfast.v1.ImportItem.source_row:type_name -> holdfast.v1.SourceRow
+	33, // 61: holdfast.v1.ImportAccountsResponse.header:type_name -> holdfast.v1.ImportHeader
+	34, // 62: holdfast.v1.ImportAccountsResponse.batch:type_name -> holdfast.v1.ImportResultBatch
+	35, // 63: holdfast.v1.ImportResultBatch.results:type_name -> holdfast.v1.ImportItemResult
+	53, // 64: holdfast.v1.ImportItemResult.reason:type_name -> holdfast.v1.Reason
+	54, // 65: holdfast.v1.ImportItemResult.violations:type_name -> holdfast.v1.FieldViolation
+	2,  // 66: holdfast.v1.ImportItemResult.action:type_name -> holdfast.v1.ImportAction
+	50, // 67: holdfast.v1.ExportAccountsRequest.states:type_name -> holdfast.v1.AccountState
+	45, // 68: holdfast.v1.ExportAccountsRequest.consistency:type_name -> holdfast.v1.Consistency
+	44, // 69: holdfast.v1.ExportAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	43, // 70: holdfast.v1.ExportAccountsRequest.context:type_name -> holdfast.v1.RequestContext
+	38, // 71: holdfast.v1.ExportAccountsResponse.header:type_name -> holdfast.v1.ExportHeader
+	40, // 72: holdfast.v1.ExportAccountsResponse.batch:type_name -> holdfast.v1.ExportBatch
+	39, // 73: holdfast.v1.ExportHeader.positions:type_name -> holdfast.v1.ShardPosition
+	55, // 74: holdfast.v1.ExportHeader.realm:type_name -> holdfast.v1.Realm
+	42, // 75: holdfast.v1.ExportBatch.accounts:type_name -> holdfast.v1.Account
+	52, // 76: holdfast.v1.ExportBatch.secrets:type_name -> holdfast.v1.AccountSecrets
+	56, // 77: holdfast.v1.UpdateAccountRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	3,  // 78: holdfast.v1.AccountService.CreateAccount:input_type -> holdfast.v1.CreateAccountRequest
+	5,  // 79: holdfast.v1.AccountService.GetAccount:input_type -> holdfast.v1.GetAccountRequest
+	7,  // 80: holdfast.v1.AccountService.BatchGetAccounts:input_type -> holdfast.v1.BatchGetAccountsRequest
+	9,  // 81: holdfast.v1.AccountService.LookupAccount:input_type -> holdfast.v1.LookupAccountRequest
+	57, // 82: holdfast.v1.AccountService.BatchLookupAccounts:input_type -> holdfast.v1.BatchLookupAccountsRequest
+	11, // 83: holdfast.v1.AccountService.UpdateAccount:input_type -> holdfast.v1.UpdateAccountRequest
+	13, // 84: holdfast.v1.AccountService.ChangeIdentifiers:input_type -> holdfast.v1.ChangeIdentifiersRequest
+	18, // 85: holdfast.v1.AccountService.DeleteAccount:input_type -> holdfast.v1.DeleteAccountRequest
+	20, // 86: holdfast.v1.AccountService.UndeleteAccount:input_type -> holdfast.v1.UndeleteAccountRequest
+	22, // 87: holdfast.v1.AccountService.BatchChangeAccounts:input_type -> holdfast.v1.BatchChangeAccountsRequest
+	26, // 88: holdfast.v1.AccountService.ListAccounts:input_type -> holdfast.v1.ListAccountsRequest
+	58, // 89: holdfast.v1.AccountService.SearchAccounts:input_type -> holdfast.v1.SearchAccountsRequest
+	28, // 90: holdfast.v1.AccountService.ImportAccounts:input_type -> holdfast.v1.ImportAccountsRequest
+	36, // 91: holdfast.v1.AccountService.ExportAccounts:input_type -> holdfast.v1.ExportAccountsRequest
+	4,  // 92: holdfast.v1.AccountService.CreateAccount:output_type -> holdfast.v1.CreateAccountResponse
+	6,  // 93: holdfast.v1.AccountService.GetAccount:output_type -> holdfast.v1.GetAccountResponse
+	8,  // 94: holdfast.v1.AccountService.BatchGetAccounts:output_type -> holdfast.v1.BatchGetAccountsResponse
+	10, // 95: holdfast.v1.AccountService.LookupAccount:output_type -> holdfast.v1.LookupAccountResponse
+	59, // 96: holdfast.v1.AccountService.BatchLookupAccounts:output_type -> holdfast.v1.BatchLookupAccountsResponse
+	12, // 97: holdfast.v1.AccountService.UpdateAccount:output_type -> holdfast.v1.UpdateAccountResponse
+	17, // 98: holdfast.v1.AccountService.ChangeIdentifiers:output_type -> holdfast.v1.ChangeIdentifiersResponse
+	19, // 99: holdfast.v1.AccountService.DeleteAccount:output_type -> holdfast.v1.DeleteAccountResponse
+	21, // 100: holdfast.v1.AccountService.UndeleteAccount:output_type -> holdfast.v1.UndeleteAccountResponse
+	24, // 101: holdfast.v1.AccountService.BatchChangeAccounts:output_type -> holdfast.v1.BatchChangeAccountsResponse
+	27, // 102: holdfast.v1.AccountService.ListAccounts:output_type -> holdfast.v1.ListAccountsResponse
+	60, // 103: holdfast.v1.AccountService.SearchAccounts:output_type -> holdfast.v1.SearchAccountsResponse
+	32, // 104: holdfast.v1.AccountService.ImportAccounts:output_type -> holdfast.v1.ImportAccountsResponse
+	37, // 105: holdfast.v1.AccountService.ExportAccounts:output_type -> holdfast.v1.ExportAccountsResponse
+	92, // [92:106] is the sub-list for method output_type
+	78, // [78:92] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_account_service_proto_init() }

@@ -25,6 +25,103 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Why sessions ended.
+type SessionEndCause int32
+
+const (
+	// Not specified.
+	SessionEndCause_SESSION_END_CAUSE_UNSPECIFIED SessionEndCause = 0
+	// The session was deleted by its key.
+	SessionEndCause_SESSION_END_CAUSE_LOGOUT SessionEndCause = 1
+	// A request ended the session by its ID, or all sessions of an account or of the realm.
+	SessionEndCause_SESSION_END_CAUSE_REQUEST SessionEndCause = 2
+	// The session timed out. The event comes when its row is removed, which is later.
+	SessionEndCause_SESSION_END_CAUSE_EXPIRY SessionEndCause = 3
+	// A login needed its place.
+	SessionEndCause_SESSION_END_CAUSE_EVICTION SessionEndCause = 4
+	// A token was used again after its rotation.
+	SessionEndCause_SESSION_END_CAUSE_TOKEN_REUSE SessionEndCause = 5
+	// A new session was stored under the same key.
+	SessionEndCause_SESSION_END_CAUSE_REPLACEMENT SessionEndCause = 6
+	// The account got a restriction, such as a ban.
+	SessionEndCause_SESSION_END_CAUSE_RESTRICTION SessionEndCause = 7
+	// A credential was added, replaced or revoked.
+	SessionEndCause_SESSION_END_CAUSE_CREDENTIAL_CHANGE SessionEndCause = 8
+	// Identifiers changed, as when a social login is unlinked.
+	SessionEndCause_SESSION_END_CAUSE_IDENTIFIER_CHANGE SessionEndCause = 9
+	// SecureAccount handled a takeover.
+	SessionEndCause_SESSION_END_CAUSE_TAKEOVER SessionEndCause = 10
+	// The account or the realm was deleted.
+	SessionEndCause_SESSION_END_CAUSE_DELETION SessionEndCause = 11
+	// The account was merged, or a merge was undone.
+	SessionEndCause_SESSION_END_CAUSE_MERGE SessionEndCause = 12
+	// The cluster was restored.
+	SessionEndCause_SESSION_END_CAUSE_RESTORE SessionEndCause = 13
+)
+
+// Enum value maps for SessionEndCause.
+var (
+	SessionEndCause_name = map[int32]string{
+		0:  "SESSION_END_CAUSE_UNSPECIFIED",
+		1:  "SESSION_END_CAUSE_LOGOUT",
+		2:  "SESSION_END_CAUSE_REQUEST",
+		3:  "SESSION_END_CAUSE_EXPIRY",
+		4:  "SESSION_END_CAUSE_EVICTION",
+		5:  "SESSION_END_CAUSE_TOKEN_REUSE",
+		6:  "SESSION_END_CAUSE_REPLACEMENT",
+		7:  "SESSION_END_CAUSE_RESTRICTION",
+		8:  "SESSION_END_CAUSE_CREDENTIAL_CHANGE",
+		9:  "SESSION_END_CAUSE_IDENTIFIER_CHANGE",
+		10: "SESSION_END_CAUSE_TAKEOVER",
+		11: "SESSION_END_CAUSE_DELETION",
+		12: "SESSION_END_CAUSE_MERGE",
+		13: "SESSION_END_CAUSE_RESTORE",
+	}
+	SessionEndCause_value = map[string]int32{
+		"SESSION_END_CAUSE_UNSPECIFIED":       0,
+		"SESSION_END_CAUSE_LOGOUT":            1,
+		"SESSION_END_CAUSE_REQUEST":           2,
+		"SESSION_END_CAUSE_EXPIRY":            3,
+		"SESSION_END_CAUSE_EVICTION":          4,
+		"SESSION_END_CAUSE_TOKEN_REUSE":       5,
+		"SESSION_END_CAUSE_REPLACEMENT":       6,
+		"SESSION_END_CAUSE_RESTRICTION":       7,
+		"SESSION_END_CAUSE_CREDENTIAL_CHANGE": 8,
+		"SESSION_END_CAUSE_IDENTIFIER_CHANGE": 9,
+		"SESSION_END_CAUSE_TAKEOVER":          10,
+		"SESSION_END_CAUSE_DELETION":          11,
+		"SESSION_END_CAUSE_MERGE":             12,
+		"SESSION_END_CAUSE_RESTORE":           13,
+	}
+)
+
+func (x SessionEndCause) Enum() *SessionEndCause {
+	p := new(SessionEndCause)
+	*p = x
+	return p
+}
+
+func (x SessionEndCause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SessionEndCause) Descriptor() protoreflect.EnumDescriptor {
+	return file_holdfast_v1_change_service_proto_enumTypes[0].Descriptor()
+}
+
+func (SessionEndCause) Type() protoreflect.EnumType {
+	return &file_holdfast_v1_change_service_proto_enumTypes[0]
+}
+
+func (x SessionEndCause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SessionEndCause.Descriptor instead.
+func (SessionEndCause) EnumDescriptor() ([]byte, []int) {
+	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{0}
+}
+
 // What happened to an account.
 type ChangeKind int32
 
@@ -63,6 +160,15 @@ const (
 	// Items changed. `fields` has `items.{collection}`, and the account keeps its revision. A purge,
 	// a merge and its undoing change items without such a change.
 	ChangeKind_CHANGE_KIND_ITEMS_CHANGED ChangeKind = 14
+	// A login event: CompleteLogin or RecordLogin accepted a login that is not `is_past`.
+	ChangeKind_CHANGE_KIND_LOGGED_IN ChangeKind = 15
+	// A login event: a failed login was reported.
+	ChangeKind_CHANGE_KIND_LOGIN_FAILED ChangeKind = 16
+	// A login event: one session ended.
+	ChangeKind_CHANGE_KIND_SESSION_ENDED ChangeKind = 17
+	// A login event: all sessions of a collection ended, for one account or for all. They get no
+	// SESSION_ENDED.
+	ChangeKind_CHANGE_KIND_SESSIONS_ENDED ChangeKind = 18
 )
 
 // Enum value maps for ChangeKind.
@@ -83,6 +189,10 @@ var (
 		12: "CHANGE_KIND_MERGED",
 		13: "CHANGE_KIND_MERGE_UNDONE",
 		14: "CHANGE_KIND_ITEMS_CHANGED",
+		15: "CHANGE_KIND_LOGGED_IN",
+		16: "CHANGE_KIND_LOGIN_FAILED",
+		17: "CHANGE_KIND_SESSION_ENDED",
+		18: "CHANGE_KIND_SESSIONS_ENDED",
 	}
 	ChangeKind_value = map[string]int32{
 		"CHANGE_KIND_UNSPECIFIED":            0,
@@ -100,6 +210,10 @@ var (
 		"CHANGE_KIND_MERGED":                 12,
 		"CHANGE_KIND_MERGE_UNDONE":           13,
 		"CHANGE_KIND_ITEMS_CHANGED":          14,
+		"CHANGE_KIND_LOGGED_IN":              15,
+		"CHANGE_KIND_LOGIN_FAILED":           16,
+		"CHANGE_KIND_SESSION_ENDED":          17,
+		"CHANGE_KIND_SESSIONS_ENDED":         18,
 	}
 )
 
@@ -114,11 +228,11 @@ func (x ChangeKind) String() string {
 }
 
 func (ChangeKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_holdfast_v1_change_service_proto_enumTypes[0].Descriptor()
+	return file_holdfast_v1_change_service_proto_enumTypes[1].Descriptor()
 }
 
 func (ChangeKind) Type() protoreflect.EnumType {
-	return &file_holdfast_v1_change_service_proto_enumTypes[0]
+	return &file_holdfast_v1_change_service_proto_enumTypes[1]
 }
 
 func (x ChangeKind) Number() protoreflect.EnumNumber {
@@ -127,7 +241,7 @@ func (x ChangeKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeKind.Descriptor instead.
 func (ChangeKind) EnumDescriptor() ([]byte, []int) {
-	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{0}
+	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{1}
 }
 
 // Request of WatchAccounts.
@@ -167,8 +281,13 @@ type WatchAccountsRequest struct {
 	// Whether each change comes with `AccountChange.secrets`. That needs `include_accounts`, and the
 	// role MOVER, too.
 	IncludeSecrets bool `protobuf:"varint,13,opt,name=include_secrets,json=includeSecrets,proto3" json:"include_secrets,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Whether the stream has login events, too: LOGGED_IN, LOGIN_FAILED, SESSION_ENDED and
+	// SESSIONS_ENDED. Naming one in `kinds` implies this. `fields` and `states` do not apply to them.
+	// The cursor then also expires once the next login events are no longer kept. The same cursor
+	// works with and without this option.
+	IncludeLogins bool `protobuf:"varint,14,opt,name=include_logins,json=includeLogins,proto3" json:"include_logins,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WatchAccountsRequest) Reset() {
@@ -303,6 +422,13 @@ func (x *WatchAccountsRequest) GetIncludeItems() bool {
 func (x *WatchAccountsRequest) GetIncludeSecrets() bool {
 	if x != nil {
 		return x.IncludeSecrets
+	}
+	return false
+}
+
+func (x *WatchAccountsRequest) GetIncludeLogins() bool {
+	if x != nil {
+		return x.IncludeLogins
 	}
 	return false
 }
@@ -477,6 +603,7 @@ type AccountChange struct {
 	// The changed fields, sorted: `consents`, `credentials`, `deletion`, `display_name`,
 	// `identifiers`, `labels`, `legal_holds`, `locale`, `merged_into`, `restrictions`, `time_zone`,
 	// and `attributes.{name}`. Only EndSessions has `sessions`, although other changes end them, too.
+	// `restrictions.{code}` stands beside `restrictions`, until the account is purged or merged.
 	Fields []string `protobuf:"bytes,5,rep,name=fields,proto3" json:"fields,omitempty"`
 	// Kinds of the identifiers that were added, removed, altered or released, or that a new code can
 	// verify.
@@ -503,7 +630,11 @@ type AccountChange struct {
 	Secrets *AccountSecrets `protobuf:"bytes,13,opt,name=secrets,proto3" json:"secrets,omitempty"`
 	// The `import_id` of the import that made the change. Empty for other changes, and for those that
 	// an old release stored without it.
-	ImportId      string `protobuf:"bytes,14,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
+	ImportId string `protobuf:"bytes,14,opt,name=import_id,json=importId,proto3" json:"import_id,omitempty"`
+	// Set for a login event, which has no `revision`, `fields`, `account` or `context.reason`. It
+	// comes before the changes of the same request. If the sessions of all accounts have ended,
+	// `name` is `realms/{realm}/accounts/-`.
+	Login         *LoginEvent `protobuf:"bytes,15,opt,name=login,proto3" json:"login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -636,6 +767,123 @@ func (x *AccountChange) GetImportId() string {
 	return ""
 }
 
+func (x *AccountChange) GetLogin() *LoginEvent {
+	if x != nil {
+		return x.Login
+	}
+	return nil
+}
+
+// A login, a failed login, or the end of sessions. It never has a session's key or value.
+type LoginEvent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Unique in the cluster, and the same in every delivery of the event.
+	EventId string `protobuf:"bytes,1,opt,name=event_id,json=eventId,proto3" json:"event_id,omitempty"`
+	// For LOGGED_IN and LOGIN_FAILED: the method, as the request gave it.
+	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	// For LOGGED_IN and LOGIN_FAILED: whether the method followed a first factor. Whoever fails a
+	// second factor has passed the first one.
+	SecondFactor bool `protobuf:"varint,3,opt,name=second_factor,json=secondFactor,proto3" json:"second_factor,omitempty"`
+	// For LOGGED_IN: the request's reason why no second factor was needed, if any.
+	SecondFactorWaiver string `protobuf:"bytes,4,opt,name=second_factor_waiver,json=secondFactorWaiver,proto3" json:"second_factor_waiver,omitempty"`
+	// The collection of the sessions. Empty for a login that stored none.
+	Collection string `protobuf:"bytes,5,opt,name=collection,proto3" json:"collection,omitempty"`
+	// For LOGGED_IN and SESSION_ENDED: the session's public ID.
+	SessionId string `protobuf:"bytes,6,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
+	// For SESSIONS_ENDED: the ID of the one session that stays valid, if any.
+	KeptSessionId string `protobuf:"bytes,7,opt,name=kept_session_id,json=keptSessionId,proto3" json:"kept_session_id,omitempty"`
+	// For SESSION_ENDED and SESSIONS_ENDED: why.
+	Cause         SessionEndCause `protobuf:"varint,8,opt,name=cause,proto3,enum=holdfast.v1.SessionEndCause" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LoginEvent) Reset() {
+	*x = LoginEvent{}
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LoginEvent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LoginEvent) ProtoMessage() {}
+
+func (x *LoginEvent) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LoginEvent.ProtoReflect.Descriptor instead.
+func (*LoginEvent) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *LoginEvent) GetEventId() string {
+	if x != nil {
+		return x.EventId
+	}
+	return ""
+}
+
+func (x *LoginEvent) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *LoginEvent) GetSecondFactor() bool {
+	if x != nil {
+		return x.SecondFactor
+	}
+	return false
+}
+
+func (x *LoginEvent) GetSecondFactorWaiver() string {
+	if x != nil {
+		return x.SecondFactorWaiver
+	}
+	return ""
+}
+
+func (x *LoginEvent) GetCollection() string {
+	if x != nil {
+		return x.Collection
+	}
+	return ""
+}
+
+func (x *LoginEvent) GetSessionId() string {
+	if x != nil {
+		return x.SessionId
+	}
+	return ""
+}
+
+func (x *LoginEvent) GetKeptSessionId() string {
+	if x != nil {
+		return x.KeptSessionId
+	}
+	return ""
+}
+
+func (x *LoginEvent) GetCause() SessionEndCause {
+	if x != nil {
+		return x.Cause
+	}
+	return SessionEndCause_SESSION_END_CAUSE_UNSPECIFIED
+}
+
 // The change of one item, or the deletion of a collection.
 type ItemChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -651,7 +899,7 @@ type ItemChange struct {
 
 func (x *ItemChange) Reset() {
 	*x = ItemChange{}
-	mi := &file_holdfast_v1_change_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +911,7 @@ func (x *ItemChange) String() string {
 func (*ItemChange) ProtoMessage() {}
 
 func (x *ItemChange) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_change_service_proto_msgTypes[4]
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +924,7 @@ func (x *ItemChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ItemChange.ProtoReflect.Descriptor instead.
 func (*ItemChange) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{4}
+	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ItemChange) GetCollection() string {
@@ -721,7 +969,7 @@ type ListAccountChangesRequest struct {
 
 func (x *ListAccountChangesRequest) Reset() {
 	*x = ListAccountChangesRequest{}
-	mi := &file_holdfast_v1_change_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -733,7 +981,7 @@ func (x *ListAccountChangesRequest) String() string {
 func (*ListAccountChangesRequest) ProtoMessage() {}
 
 func (x *ListAccountChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_change_service_proto_msgTypes[5]
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -746,7 +994,7 @@ func (x *ListAccountChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountChangesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccountChangesRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{5}
+	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListAccountChangesRequest) GetName() string {
@@ -803,7 +1051,7 @@ type ListAccountChangesResponse struct {
 
 func (x *ListAccountChangesResponse) Reset() {
 	*x = ListAccountChangesResponse{}
-	mi := &file_holdfast_v1_change_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -815,7 +1063,7 @@ func (x *ListAccountChangesResponse) String() string {
 func (*ListAccountChangesResponse) ProtoMessage() {}
 
 func (x *ListAccountChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_change_service_proto_msgTypes[6]
+	mi := &file_holdfast_v1_change_service_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -828,7 +1076,7 @@ func (x *ListAccountChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountChangesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccountChangesResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{6}
+	return file_holdfast_v1_change_service_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListAccountChangesResponse) GetChanges() []*AccountChange {
@@ -863,7 +1111,7 @@ var File_holdfast_v1_change_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\n" +
-	" holdfast/v1/change_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_secrets.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xf3\x04\n" +
+	" holdfast/v1/change_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a!holdfast/v1/account_secrets.proto\x1a\x18holdfast/v1/common.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xa0\x05\n" +
 	"\x14WatchAccountsRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12\x18\n" +
 	"\x06cursor\x18\x02 \x01(\fH\x00R\x06cursor\x12-\n" +
@@ -879,7 +1127,8 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	" \x01(\tB\x04\xe2A\x01\x01R\bconsumer\x12;\n" +
 	"\acontext\x18\v \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
 	"\rinclude_items\x18\f \x01(\bB\x04\xe2A\x01\x01R\fincludeItems\x12-\n" +
-	"\x0finclude_secrets\x18\r \x01(\bB\x04\xe2A\x01\x01R\x0eincludeSecretsB\a\n" +
+	"\x0finclude_secrets\x18\r \x01(\bB\x04\xe2A\x01\x01R\x0eincludeSecrets\x12+\n" +
+	"\x0einclude_logins\x18\x0e \x01(\bB\x04\xe2A\x01\x01R\rincludeLoginsB\a\n" +
 	"\x05start\"\x0f\n" +
 	"\rSnapshotStart\"\xe6\x01\n" +
 	"\x15WatchAccountsResponse\x124\n" +
@@ -889,7 +1138,7 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\vfrom_leader\x18\x04 \x01(\bR\n" +
 	"fromLeader\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x05 \x01(\tR\tclusterId\"\xcf\x04\n" +
+	"cluster_id\x18\x05 \x01(\tR\tclusterId\"\xfe\x04\n" +
 	"\rAccountChange\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12;\n" +
@@ -907,7 +1156,21 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\x06caller\x18\v \x01(\tR\x06caller\x12-\n" +
 	"\x05items\x18\f \x03(\v2\x17.holdfast.v1.ItemChangeR\x05items\x125\n" +
 	"\asecrets\x18\r \x01(\v2\x1b.holdfast.v1.AccountSecretsR\asecrets\x12\x1b\n" +
-	"\timport_id\x18\x0e \x01(\tR\bimportId\"X\n" +
+	"\timport_id\x18\x0e \x01(\tR\bimportId\x12-\n" +
+	"\x05login\x18\x0f \x01(\v2\x17.holdfast.v1.LoginEventR\x05login\"\xb1\x02\n" +
+	"\n" +
+	"LoginEvent\x12\x19\n" +
+	"\bevent_id\x18\x01 \x01(\tR\aeventId\x12\x16\n" +
+	"\x06method\x18\x02 \x01(\tR\x06method\x12#\n" +
+	"\rsecond_factor\x18\x03 \x01(\bR\fsecondFactor\x120\n" +
+	"\x14second_factor_waiver\x18\x04 \x01(\tR\x12secondFactorWaiver\x12\x1e\n" +
+	"\n" +
+	"collection\x18\x05 \x01(\tR\n" +
+	"collection\x12\x1d\n" +
+	"\n" +
+	"session_id\x18\x06 \x01(\tR\tsessionId\x12&\n" +
+	"\x0fkept_session_id\x18\a \x01(\tR\rkeptSessionId\x122\n" +
+	"\x05cause\x18\b \x01(\x0e2\x1c.holdfast.v1.SessionEndCauseR\x05cause\"X\n" +
 	"\n" +
 	"ItemChange\x12\x1e\n" +
 	"\n" +
@@ -926,7 +1189,23 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\achanges\x18\x01 \x03(\v2\x1a.holdfast.v1.AccountChangeR\achanges\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x126\n" +
 	"\x17earlier_changes_expired\x18\x03 \x01(\bR\x15earlierChangesExpired\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken*\xde\x03\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken*\xe6\x03\n" +
+	"\x0fSessionEndCause\x12!\n" +
+	"\x1dSESSION_END_CAUSE_UNSPECIFIED\x10\x00\x12\x1c\n" +
+	"\x18SESSION_END_CAUSE_LOGOUT\x10\x01\x12\x1d\n" +
+	"\x19SESSION_END_CAUSE_REQUEST\x10\x02\x12\x1c\n" +
+	"\x18SESSION_END_CAUSE_EXPIRY\x10\x03\x12\x1e\n" +
+	"\x1aSESSION_END_CAUSE_EVICTION\x10\x04\x12!\n" +
+	"\x1dSESSION_END_CAUSE_TOKEN_REUSE\x10\x05\x12!\n" +
+	"\x1dSESSION_END_CAUSE_REPLACEMENT\x10\x06\x12!\n" +
+	"\x1dSESSION_END_CAUSE_RESTRICTION\x10\a\x12'\n" +
+	"#SESSION_END_CAUSE_CREDENTIAL_CHANGE\x10\b\x12'\n" +
+	"#SESSION_END_CAUSE_IDENTIFIER_CHANGE\x10\t\x12\x1e\n" +
+	"\x1aSESSION_END_CAUSE_TAKEOVER\x10\n" +
+	"\x12\x1e\n" +
+	"\x1aSESSION_END_CAUSE_DELETION\x10\v\x12\x1b\n" +
+	"\x17SESSION_END_CAUSE_MERGE\x10\f\x12\x1d\n" +
+	"\x19SESSION_END_CAUSE_RESTORE\x10\r*\xd6\x04\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -944,7 +1223,11 @@ const file_holdfast_v1_change_service_proto_rawDesc = "" +
 	"\"CHANGE_KIND_VERIFICATION_REQUESTED\x10\v\x12\x16\n" +
 	"\x12CHANGE_KIND_MERGED\x10\f\x12\x1c\n" +
 	"\x18CHANGE_KIND_MERGE_UNDONE\x10\r\x12\x1d\n" +
-	"\x19CHANGE_KIND_ITEMS_CHANGED\x10\x0e2\xba\x02\n" +
+	"\x19CHANGE_KIND_ITEMS_CHANGED\x10\x0e\x12\x19\n" +
+	"\x15CHANGE_KIND_LOGGED_IN\x10\x0f\x12\x1c\n" +
+	"\x18CHANGE_KIND_LOGIN_FAILED\x10\x10\x12\x1d\n" +
+	"\x19CHANGE_KIND_SESSION_ENDED\x10\x11\x12\x1e\n" +
+	"\x1aCHANGE_KIND_SESSIONS_ENDED\x10\x122\xba\x02\n" +
 	"\rChangeService\x12x\n" +
 	"\rWatchAccounts\x12!.holdfast.v1.WatchAccountsRequest\x1a\".holdfast.v1.WatchAccountsResponse\"\x1e\x92\x8a#\x1a\b\x01\x10\x03\x18\x05 \x80\xf5$(\x80\xf5$2\bpipeline8\x040\x01\x12\xa6\x01\n" +
 	"\x12ListAccountChanges\x12&.holdfast.v1.ListAccountChangesRequest\x1a'.holdfast.v1.ListAccountChangesResponse\"?\x92\x8a#;\b\x01\x10\x02\x18\x02 \x0f(<2\x06reader2\asupport2\bpipeline2\vapplication2\x05login8\x01\x1a\x06\x92\x8a#\x02\b\x01B7\n" +
@@ -962,51 +1245,55 @@ func file_holdfast_v1_change_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_change_service_proto_rawDescData
 }
 
-var file_holdfast_v1_change_service_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_holdfast_v1_change_service_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_holdfast_v1_change_service_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_holdfast_v1_change_service_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_holdfast_v1_change_service_proto_goTypes = []any{
-	(ChangeKind)(0),                    // 0: holdfast.v1.ChangeKind
-	(*WatchAccountsRequest)(nil),       // 1: holdfast.v1.WatchAccountsRequest
-	(*SnapshotStart)(nil),              // 2: holdfast.v1.SnapshotStart
-	(*WatchAccountsResponse)(nil),      // 3: holdfast.v1.WatchAccountsResponse
-	(*AccountChange)(nil),              // 4: holdfast.v1.AccountChange
-	(*ItemChange)(nil),                 // 5: holdfast.v1.ItemChange
-	(*ListAccountChangesRequest)(nil),  // 6: holdfast.v1.ListAccountChangesRequest
-	(*ListAccountChangesResponse)(nil), // 7: holdfast.v1.ListAccountChangesResponse
-	(*timestamppb.Timestamp)(nil),      // 8: google.protobuf.Timestamp
-	(AccountState)(0),                  // 9: holdfast.v1.AccountState
-	(*RequestContext)(nil),             // 10: holdfast.v1.RequestContext
-	(IdentifierKind)(0),                // 11: holdfast.v1.IdentifierKind
-	(*Account)(nil),                    // 12: holdfast.v1.Account
-	(*AccountSecrets)(nil),             // 13: holdfast.v1.AccountSecrets
-	(*Consistency)(nil),                // 14: holdfast.v1.Consistency
+	(SessionEndCause)(0),               // 0: holdfast.v1.SessionEndCause
+	(ChangeKind)(0),                    // 1: holdfast.v1.ChangeKind
+	(*WatchAccountsRequest)(nil),       // 2: holdfast.v1.WatchAccountsRequest
+	(*SnapshotStart)(nil),              // 3: holdfast.v1.SnapshotStart
+	(*WatchAccountsResponse)(nil),      // 4: holdfast.v1.WatchAccountsResponse
+	(*AccountChange)(nil),              // 5: holdfast.v1.AccountChange
+	(*LoginEvent)(nil),                 // 6: holdfast.v1.LoginEvent
+	(*ItemChange)(nil),                 // 7: holdfast.v1.ItemChange
+	(*ListAccountChangesRequest)(nil),  // 8: holdfast.v1.ListAccountChangesRequest
+	(*ListAccountChangesResponse)(nil), // 9: holdfast.v1.ListAccountChangesResponse
+	(*timestamppb.Timestamp)(nil),      // 10: google.protobuf.Timestamp
+	(AccountState)(0),                  // 11: holdfast.v1.AccountState
+	(*RequestContext)(nil),             // 12: holdfast.v1.RequestContext
+	(IdentifierKind)(0),                // 13: holdfast.v1.IdentifierKind
+	(*Account)(nil),                    // 14: holdfast.v1.Account
+	(*AccountSecrets)(nil),             // 15: holdfast.v1.AccountSecrets
+	(*Consistency)(nil),                // 16: holdfast.v1.Consistency
 }
 var file_holdfast_v1_change_service_proto_depIdxs = []int32{
-	8,  // 0: holdfast.v1.WatchAccountsRequest.start_time:type_name -> google.protobuf.Timestamp
-	2,  // 1: holdfast.v1.WatchAccountsRequest.snapshot:type_name -> holdfast.v1.SnapshotStart
-	0,  // 2: holdfast.v1.WatchAccountsRequest.kinds:type_name -> holdfast.v1.ChangeKind
-	9,  // 3: holdfast.v1.WatchAccountsRequest.states:type_name -> holdfast.v1.AccountState
-	10, // 4: holdfast.v1.WatchAccountsRequest.context:type_name -> holdfast.v1.RequestContext
-	4,  // 5: holdfast.v1.WatchAccountsResponse.changes:type_name -> holdfast.v1.AccountChange
-	8,  // 6: holdfast.v1.WatchAccountsResponse.complete_time:type_name -> google.protobuf.Timestamp
-	8,  // 7: holdfast.v1.AccountChange.change_time:type_name -> google.protobuf.Timestamp
-	0,  // 8: holdfast.v1.AccountChange.kind:type_name -> holdfast.v1.ChangeKind
-	11, // 9: holdfast.v1.AccountChange.identifier_kinds:type_name -> holdfast.v1.IdentifierKind
-	10, // 10: holdfast.v1.AccountChange.context:type_name -> holdfast.v1.RequestContext
-	12, // 11: holdfast.v1.AccountChange.account:type_name -> holdfast.v1.Account
-	5,  // 12: holdfast.v1.AccountChange.items:type_name -> holdfast.v1.ItemChange
-	13, // 13: holdfast.v1.AccountChange.secrets:type_name -> holdfast.v1.AccountSecrets
-	14, // 14: holdfast.v1.ListAccountChangesRequest.consistency:type_name -> holdfast.v1.Consistency
-	4,  // 15: holdfast.v1.ListAccountChangesResponse.changes:type_name -> holdfast.v1.AccountChange
-	1,  // 16: holdfast.v1.ChangeService.WatchAccounts:input_type -> holdfast.v1.WatchAccountsRequest
-	6,  // 17: holdfast.v1.ChangeService.ListAccountChanges:input_type -> holdfast.v1.ListAccountChangesRequest
-	3,  // 18: holdfast.v1.ChangeService.WatchAccounts:output_type -> holdfast.v1.WatchAccountsResponse
-	7,  // 19: holdfast.v1.ChangeService.ListAccountChanges:output_type -> holdfast.v1.ListAccountChangesResponse
-	18, // [18:20] is the sub-list for method output_type
-	16, // [16:18] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	10, // 0: holdfast.v1.WatchAccountsRequest.start_time:type_name -> google.protobuf.Timestamp
+	3,  // 1: holdfast.v1.WatchAccountsRequest.snapshot:type_name -> holdfast.v1.SnapshotStart
+	1,  // 2: holdfast.v1.WatchAccountsRequest.kinds:type_name -> holdfast.v1.ChangeKind
+	11, // 3: holdfast.v1.WatchAccountsRequest.states:type_name -> holdfast.v1.AccountState
+	12, // 4: holdfast.v1.WatchAccountsRequest.context:type_name -> holdfast.v1.RequestContext
+	5,  // 5: holdfast.v1.WatchAccountsResponse.changes:type_name -> holdfast.v1.AccountChange
+	10, // 6: holdfast.v1.WatchAccountsResponse.complete_time:type_name -> google.protobuf.Timestamp
+	10, // 7: holdfast.v1.AccountChange.change_time:type_name -> google.protobuf.Timestamp
+	1,  // 8: holdfast.v1.AccountChange.kind:type_name -> holdfast.v1.ChangeKind
+	13, // 9: holdfast.v1.AccountChange.identifier_kinds:type_name -> holdfast.v1.IdentifierKind
+	12, // 10: holdfast.v1.AccountChange.context:type_name -> holdfast.v1.RequestContext
+	14, // 11: holdfast.v1.AccountChange.account:type_name -> holdfast.v1.Account
+	7,  // 12: holdfast.v1.AccountChange.items:type_name -> holdfast.v1.ItemChange
+	15, // 13: holdfast.v1.AccountChange.secrets:type_name -> holdfast.v1.AccountSecrets
+	6,  // 14: holdfast.v1.AccountChange.login:type_name -> holdfast.v1.LoginEvent
+	0,  // 15: holdfast.v1.LoginEvent.cause:type_name -> holdfast.v1.SessionEndCause
+	16, // 16: holdfast.v1.ListAccountChangesRequest.consistency:type_name -> holdfast.v1.Consistency
+	5,  // 17: holdfast.v1.ListAccountChangesResponse.changes:type_name -> holdfast.v1.AccountChange
+	2,  // 18: holdfast.v1.ChangeService.WatchAccounts:input_type -> holdfast.v1.WatchAccountsRequest
+	8,  // 19: holdfast.v1.ChangeService.ListAccountChanges:input_type -> holdfast.v1.ListAccountChangesRequest
+	4,  // 20: holdfast.v1.ChangeService.WatchAccounts:output_type -> holdfast.v1.WatchAccountsResponse
+	9,  // 21: holdfast.v1.ChangeService.ListAccountChanges:output_type -> holdfast.v1.ListAccountChangesResponse
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_change_service_proto_init() }
@@ -1029,8 +1316,8 @@ func file_holdfast_v1_change_service_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_change_service_proto_rawDesc), len(file_holdfast_v1_change_service_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   7,
+			NumEnums:      2,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

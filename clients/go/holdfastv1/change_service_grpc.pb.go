@@ -36,6 +36,10 @@ const (
 // `RealmConfig.change_log_bytes_max`. They name the changed fields and hold no old or new values.
 // Once an account is purged, the reasons of its earlier changes are no longer returned. The next
 // erasure compaction deletes them, and the reason of the purge, too.
+//
+// Login events say who logged in, who failed to, and which sessions ended. They are recorded only
+// with `RealmConfig.login_events` or `Collection.session_events`, and have their own retention. The
+// erasure compaction after a purge deletes the account's login events.
 type ChangeServiceClient interface {
 	// Streams the changes of all accounts, in the order in which they took effect, and goes on as new
 	// ones happen. Every message has a cursor. After the stream has ended, for whatever reason, a new
@@ -100,6 +104,10 @@ func (c *changeServiceClient) ListAccountChanges(ctx context.Context, in *ListAc
 // `RealmConfig.change_log_bytes_max`. They name the changed fields and hold no old or new values.
 // Once an account is purged, the reasons of its earlier changes are no longer returned. The next
 // erasure compaction deletes them, and the reason of the purge, too.
+//
+// Login events say who logged in, who failed to, and which sessions ended. They are recorded only
+// with `RealmConfig.login_events` or `Collection.session_events`, and have their own retention. The
+// erasure compaction after a purge deletes the account's login events.
 type ChangeServiceServer interface {
 	// Streams the changes of all accounts, in the order in which they took effect, and goes on as new
 	// ones happen. Every message has a cursor. After the stream has ended, for whatever reason, a new

@@ -103,8 +103,8 @@ type ClusterServiceClient interface {
 	// can take over, MEMBER_DRAINING if all other voters are being drained.
 	Drain(ctx context.Context, in *DrainRequest, opts ...grpc.CallOption) (*DrainResponse, error)
 	// Makes an upgrade final. From then on, the cluster may store what the earlier release cannot
-	// read, and no member can go back to that release. Unless the setting
-	// `automation.finalize_upgrade_after_s` is 0, an upgrade becomes final by itself after that time.
+	// read, and no member can go back to that release. With the setting
+	// `automation.finalize_upgrade_after_s`, an upgrade becomes final by itself after that time.
 	// Repeating the call has no further effect. Errors: UPGRADE_UNFINISHED if a member does not run
 	// the new release or does not respond.
 	FinalizeUpgrade(ctx context.Context, in *FinalizeUpgradeRequest, opts ...grpc.CallOption) (*FinalizeUpgradeResponse, error)
@@ -388,8 +388,8 @@ type ClusterServiceServer interface {
 	// can take over, MEMBER_DRAINING if all other voters are being drained.
 	Drain(context.Context, *DrainRequest) (*DrainResponse, error)
 	// Makes an upgrade final. From then on, the cluster may store what the earlier release cannot
-	// read, and no member can go back to that release. Unless the setting
-	// `automation.finalize_upgrade_after_s` is 0, an upgrade becomes final by itself after that time.
+	// read, and no member can go back to that release. With the setting
+	// `automation.finalize_upgrade_after_s`, an upgrade becomes final by itself after that time.
 	// Repeating the call has no further effect. Errors: UPGRADE_UNFINISHED if a member does not run
 	// the new release or does not respond.
 	FinalizeUpgrade(context.Context, *FinalizeUpgradeRequest) (*FinalizeUpgradeResponse, error)

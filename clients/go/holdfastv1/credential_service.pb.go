@@ -451,8 +451,10 @@ type Passkey struct {
 	AttestationObject []byte `protobuf:"bytes,11,opt,name=attestation_object,json=attestationObject,proto3" json:"attestation_object,omitempty"`
 	// The client data of the registration, at most 4,096 bytes. Not in ListCredentials.
 	AttestationClientDataJson []byte `protobuf:"bytes,12,opt,name=attestation_client_data_json,json=attestationClientDataJson,proto3" json:"attestation_client_data_json,omitempty"`
-	unknownFields             protoimpl.UnknownFields
-	sizeCache                 protoimpl.SizeCache
+	// It was registered as a second factor, so its account requires one.
+	SecondFactor  bool `protobuf:"varint,13,opt,name=second_factor,json=secondFactor,proto3" json:"second_factor,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Passkey) Reset() {
@@ -567,6 +569,13 @@ func (x *Passkey) GetAttestationClientDataJson() []byte {
 		return x.AttestationClientDataJson
 	}
 	return nil
+}
+
+func (x *Passkey) GetSecondFactor() bool {
+	if x != nil {
+		return x.SecondFactor
+	}
+	return false
 }
 
 // The secret of an authenticator app (RFC 6238).
@@ -754,6 +763,8 @@ type LoginActivity struct {
 	// Number of failed logins since the last successful one. The count also starts anew with a new
 	// password, and when the restriction `login_failures` ends.
 	FailuresSinceSuccess uint64 `protobuf:"varint,3,opt,name=failures_since_success,json=failuresSinceSuccess,proto3" json:"failures_since_success,omitempty"`
+	// Number of failed second factors since the last right one. No password resets it.
+	SecondFactorFailures uint64 `protobuf:"varint,4,opt,name=second_factor_failures,json=secondFactorFailures,proto3" json:"second_factor_failures,omitempty"`
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -805,6 +816,13 @@ func (x *LoginActivity) GetLastFailure() *LoginAttempt {
 func (x *LoginActivity) GetFailuresSinceSuccess() uint64 {
 	if x != nil {
 		return x.FailuresSinceSuccess
+	}
+	return 0
+}
+
+func (x *LoginActivity) GetSecondFactorFailures() uint64 {
+	if x != nil {
+		return x.SecondFactorFailures
 	}
 	return 0
 }
@@ -1042,7 +1060,8 @@ type ReplaceCredentialRequest struct {
 	// its value, and only the name changes.
 	Credential *Credential `protobuf:"bytes,3,opt,name=credential,proto3" json:"credential,omitempty"`
 	// If not empty, the credential is replaced only if this is its current etag. With the etag from
-	// GetLoginRecord, a new hash of the old password never replaces a new password.
+	// GetLoginRecord, a new hash of the old password never replaces a new password. Empty:
+	// `credential.etag`. The two must not differ.
 	Etag string `protobuf:"bytes,4,opt,name=etag,proto3" json:"etag,omitempty"`
 	// UUIDv7 that identifies this request; a retry must send the same one. Scoped by realm and
 	// caller. Required, because without it a retry could take effect twice.
@@ -1549,7 +1568,7 @@ type GetLoginRecordRequest struct {
 	// The realm, `realms/{realm}`. May be empty if `name` is set.
 	Parent string `protobuf:"bytes,1,opt,name=parent,proto3" json:"parent,omitempty"`
 	// The identifier as the person typed it, at most 1,024 bytes. Exactly one of `identifier`,
-	// `name` and `passkey_raw_id` must be set.
+	// `name`, `passkey_raw_id` and `pending_login` must be set.
 	Identifier string `protobuf:"bytes,2,opt,name=identifier,proto3" json:"identifier,omitempty"`
 	// The kind of identifier. Unspecified: an email address, a phone number or a user name.
 	IdentifierKind IdentifierKind `protobuf:"varint,3,opt,name=identifier_kind,json=identifierKind,proto3,enum=holdfast.v1.IdentifierKind" json:"identifier_kind,omitempty"`
@@ -1569,7 +1588,10 @@ type GetLoginRecordRequest struct {
 	// then be empty.
 	PasskeyRawId []byte `protobuf:"bytes,9,opt,name=passkey_raw_id,json=passkeyRawId,proto3" json:"passkey_raw_id,omitempty"`
 	// The fields of the account to return in `account`, as in GetAccountRequest. Unset: none.
-	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,10,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,10,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	// A token from BeginLogin, to find its account. `identifier_kind` and `issuer` must then be
+	// empty.
+	PendingLogin  string `protobuf:"bytes,11,opt,name=pending_login,json=pendingLogin,proto3" json:"pending_login,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1674,12 +1696,19 @@ func (x *GetLoginRecordRequest) GetReadMask() *fieldmaskpb.FieldMask {
 	return nil
 }
 
+func (x *GetLoginRecordRequest) GetPendingLogin() string {
+	if x != nil {
+		return x.PendingLogin
+	}
+	return ""
+}
+
 // Response of GetLoginRecord.
 type GetLoginRecordResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The account, `realms/{realm}/accounts/{account}`.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Its identifier that matched. Unset if the request had the account's name or a passkey.
+	// Its identifier that matched. Unset if the request had no `identifier`.
 	MatchedIdentifier *Identifier `protobuf:"bytes,2,opt,name=matched_identifier,json=matchedIdentifier,proto3" json:"matched_identifier,omitempty"`
 	// Its state. Only an ACTIVE account may be used.
 	State AccountState `protobuf:"varint,3,opt,name=state,proto3,enum=holdfast.v1.AccountState" json:"state,omitempty"`
@@ -1697,7 +1726,11 @@ type GetLoginRecordResponse struct {
 	MergedInto string `protobuf:"bytes,9,opt,name=merged_into,json=mergedInto,proto3" json:"merged_into,omitempty"`
 	// An opaque text that changes whenever the account's sessions end. A new session needs it.
 	// Compare it only for equality. An empty one matches nothing.
-	SessionStamp  string `protobuf:"bytes,10,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	SessionStamp string `protobuf:"bytes,10,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	// Whether the account requires a second factor, whichever credentials were requested. Always set.
+	SecondFactorRequired *bool `protobuf:"varint,11,opt,name=second_factor_required,json=secondFactorRequired,proto3,oneof" json:"second_factor_required,omitempty"`
+	// For a `pending_login`: the method of its first factor.
+	FirstMethod   string `protobuf:"bytes,12,opt,name=first_method,json=firstMethod,proto3" json:"first_method,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1802,6 +1835,244 @@ func (x *GetLoginRecordResponse) GetSessionStamp() string {
 	return ""
 }
 
+func (x *GetLoginRecordResponse) GetSecondFactorRequired() bool {
+	if x != nil && x.SecondFactorRequired != nil {
+		return *x.SecondFactorRequired
+	}
+	return false
+}
+
+func (x *GetLoginRecordResponse) GetFirstMethod() string {
+	if x != nil {
+		return x.FirstMethod
+	}
+	return ""
+}
+
+// Request of BeginLogin.
+type BeginLoginRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The account, `realms/{realm}/accounts/{account}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// The first factor, named as in RecordLogin.
+	Method string `protobuf:"bytes,2,opt,name=method,proto3" json:"method,omitempty"`
+	// That of the login record that the first factor was checked against.
+	SessionStamp  string `protobuf:"bytes,3,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginLoginRequest) Reset() {
+	*x = BeginLoginRequest{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginLoginRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginLoginRequest) ProtoMessage() {}
+
+func (x *BeginLoginRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginLoginRequest.ProtoReflect.Descriptor instead.
+func (*BeginLoginRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *BeginLoginRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *BeginLoginRequest) GetMethod() string {
+	if x != nil {
+		return x.Method
+	}
+	return ""
+}
+
+func (x *BeginLoginRequest) GetSessionStamp() string {
+	if x != nil {
+		return x.SessionStamp
+	}
+	return ""
+}
+
+// Response of BeginLogin.
+type BeginLoginResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The token, at most 512 characters that are safe in a URL or a cookie.
+	PendingLogin string `protobuf:"bytes,1,opt,name=pending_login,json=pendingLogin,proto3" json:"pending_login,omitempty"`
+	// When it ends.
+	ExpireTime    *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginLoginResponse) Reset() {
+	*x = BeginLoginResponse{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginLoginResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginLoginResponse) ProtoMessage() {}
+
+func (x *BeginLoginResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginLoginResponse.ProtoReflect.Descriptor instead.
+func (*BeginLoginResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *BeginLoginResponse) GetPendingLogin() string {
+	if x != nil {
+		return x.PendingLogin
+	}
+	return ""
+}
+
+func (x *BeginLoginResponse) GetExpireTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ExpireTime
+	}
+	return nil
+}
+
+// What a login has proved besides the credentials that its request names.
+type OtherFactors struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The first factor. With either, a failure counts as that of a second factor.
+	//
+	// Types that are valid to be assigned to First:
+	//
+	//	*OtherFactors_PendingLogin
+	//	*OtherFactors_FirstFactorVerified
+	First isOtherFactors_First `protobuf_oneof:"first"`
+	// Why this login needs no second factor, `[a-z][a-z0-9_]{0,62}`, such as `trusted_device`.
+	SecondFactorWaiver string `protobuf:"bytes,3,opt,name=second_factor_waiver,json=secondFactorWaiver,proto3" json:"second_factor_waiver,omitempty"`
+	// The caller has just verified a second factor that Holdfast does not store, such as an SMS code.
+	SecondFactorVerified bool `protobuf:"varint,4,opt,name=second_factor_verified,json=secondFactorVerified,proto3" json:"second_factor_verified,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *OtherFactors) Reset() {
+	*x = OtherFactors{}
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OtherFactors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OtherFactors) ProtoMessage() {}
+
+func (x *OtherFactors) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OtherFactors.ProtoReflect.Descriptor instead.
+func (*OtherFactors) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *OtherFactors) GetFirst() isOtherFactors_First {
+	if x != nil {
+		return x.First
+	}
+	return nil
+}
+
+func (x *OtherFactors) GetPendingLogin() string {
+	if x != nil {
+		if x, ok := x.First.(*OtherFactors_PendingLogin); ok {
+			return x.PendingLogin
+		}
+	}
+	return ""
+}
+
+func (x *OtherFactors) GetFirstFactorVerified() bool {
+	if x != nil {
+		if x, ok := x.First.(*OtherFactors_FirstFactorVerified); ok {
+			return x.FirstFactorVerified
+		}
+	}
+	return false
+}
+
+func (x *OtherFactors) GetSecondFactorWaiver() string {
+	if x != nil {
+		return x.SecondFactorWaiver
+	}
+	return ""
+}
+
+func (x *OtherFactors) GetSecondFactorVerified() bool {
+	if x != nil {
+		return x.SecondFactorVerified
+	}
+	return false
+}
+
+type isOtherFactors_First interface {
+	isOtherFactors_First()
+}
+
+type OtherFactors_PendingLogin struct {
+	// A token from BeginLogin.
+	PendingLogin string `protobuf:"bytes,1,opt,name=pending_login,json=pendingLogin,proto3,oneof"`
+}
+
+type OtherFactors_FirstFactorVerified struct {
+	// The caller has just verified one itself, as in a form with both a password and a code.
+	FirstFactorVerified bool `protobuf:"varint,2,opt,name=first_factor_verified,json=firstFactorVerified,proto3,oneof"`
+}
+
+func (*OtherFactors_PendingLogin) isOtherFactors_First() {}
+
+func (*OtherFactors_FirstFactorVerified) isOtherFactors_First() {}
+
 // Request of RecordLogin.
 type RecordLoginRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1826,14 +2097,19 @@ type RecordLoginRequest struct {
 	Used isRecordLoginRequest_Used `protobuf_oneof:"used"`
 	// UUIDv7 that identifies this request; a retry must send the same one. Scoped by realm and
 	// caller. Required, because without it a retry could take effect twice.
-	RequestId     string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// A `totp` or a `recovery_code` needs no first factor here, because no session is stored.
+	OtherFactors *OtherFactors `protobuf:"bytes,10,opt,name=other_factors,json=otherFactors,proto3" json:"other_factors,omitempty"`
+	// The login is only history, and lets nobody in. It needs `time`, but neither an ACTIVE account
+	// nor a second factor.
+	IsPast        bool `protobuf:"varint,11,opt,name=is_past,json=isPast,proto3" json:"is_past,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RecordLoginRequest) Reset() {
 	*x = RecordLoginRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1845,7 +2121,7 @@ func (x *RecordLoginRequest) String() string {
 func (*RecordLoginRequest) ProtoMessage() {}
 
 func (x *RecordLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[19]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1858,7 +2134,7 @@ func (x *RecordLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordLoginRequest.ProtoReflect.Descriptor instead.
 func (*RecordLoginRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{19}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RecordLoginRequest) GetName() string {
@@ -1939,6 +2215,20 @@ func (x *RecordLoginRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *RecordLoginRequest) GetOtherFactors() *OtherFactors {
+	if x != nil {
+		return x.OtherFactors
+	}
+	return nil
+}
+
+func (x *RecordLoginRequest) GetIsPast() bool {
+	if x != nil {
+		return x.IsPast
+	}
+	return false
+}
+
 type isRecordLoginRequest_Used interface {
 	isRecordLoginRequest_Used()
 }
@@ -1993,7 +2283,7 @@ type PasskeyUse struct {
 
 func (x *PasskeyUse) Reset() {
 	*x = PasskeyUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2005,7 +2295,7 @@ func (x *PasskeyUse) String() string {
 func (*PasskeyUse) ProtoMessage() {}
 
 func (x *PasskeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[20]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2018,7 +2308,7 @@ func (x *PasskeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PasskeyUse.ProtoReflect.Descriptor instead.
 func (*PasskeyUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{20}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PasskeyUse) GetCredentialId() string {
@@ -2073,7 +2363,7 @@ type RecoveryCodeUse struct {
 
 func (x *RecoveryCodeUse) Reset() {
 	*x = RecoveryCodeUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2375,7 @@ func (x *RecoveryCodeUse) String() string {
 func (*RecoveryCodeUse) ProtoMessage() {}
 
 func (x *RecoveryCodeUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[21]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2388,7 @@ func (x *RecoveryCodeUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecoveryCodeUse.ProtoReflect.Descriptor instead.
 func (*RecoveryCodeUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{21}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RecoveryCodeUse) GetCredentialId() string {
@@ -2136,7 +2426,7 @@ type PasswordUse struct {
 
 func (x *PasswordUse) Reset() {
 	*x = PasswordUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2148,7 +2438,7 @@ func (x *PasswordUse) String() string {
 func (*PasswordUse) ProtoMessage() {}
 
 func (x *PasswordUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[22]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2161,7 +2451,7 @@ func (x *PasswordUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PasswordUse.ProtoReflect.Descriptor instead.
 func (*PasswordUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{22}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PasswordUse) GetCredentialId() string {
@@ -2195,7 +2485,7 @@ type TotpUse struct {
 
 func (x *TotpUse) Reset() {
 	*x = TotpUse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2207,7 +2497,7 @@ func (x *TotpUse) String() string {
 func (*TotpUse) ProtoMessage() {}
 
 func (x *TotpUse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[23]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2220,7 +2510,7 @@ func (x *TotpUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TotpUse.ProtoReflect.Descriptor instead.
 func (*TotpUse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{23}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *TotpUse) GetCredentialId() string {
@@ -2259,7 +2549,7 @@ type RecordLoginResponse struct {
 
 func (x *RecordLoginResponse) Reset() {
 	*x = RecordLoginResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2271,7 +2561,7 @@ func (x *RecordLoginResponse) String() string {
 func (*RecordLoginResponse) ProtoMessage() {}
 
 func (x *RecordLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[24]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2284,7 +2574,7 @@ func (x *RecordLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordLoginResponse.ProtoReflect.Descriptor instead.
 func (*RecordLoginResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{24}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RecordLoginResponse) GetActivity() *LoginActivity {
@@ -2335,14 +2625,16 @@ type CompleteLoginRequest struct {
 	Session *LoginSession `protobuf:"bytes,10,opt,name=session,proto3" json:"session,omitempty"`
 	// UUIDv7 that identifies this request; a retry must send the same one. Scoped by realm and
 	// caller. Required, because without it a retry could take effect twice.
-	RequestId     string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Needed for a second factor without `password`.
+	OtherFactors  *OtherFactors `protobuf:"bytes,11,opt,name=other_factors,json=otherFactors,proto3" json:"other_factors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CompleteLoginRequest) Reset() {
 	*x = CompleteLoginRequest{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2354,7 +2646,7 @@ func (x *CompleteLoginRequest) String() string {
 func (*CompleteLoginRequest) ProtoMessage() {}
 
 func (x *CompleteLoginRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[25]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2367,7 +2659,7 @@ func (x *CompleteLoginRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteLoginRequest.ProtoReflect.Descriptor instead.
 func (*CompleteLoginRequest) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{25}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CompleteLoginRequest) GetName() string {
@@ -2453,6 +2745,13 @@ func (x *CompleteLoginRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *CompleteLoginRequest) GetOtherFactors() *OtherFactors {
+	if x != nil {
+		return x.OtherFactors
+	}
+	return nil
+}
+
 type isCompleteLoginRequest_Used interface {
 	isCompleteLoginRequest_Used()
 }
@@ -2504,7 +2803,7 @@ type LoginSession struct {
 
 func (x *LoginSession) Reset() {
 	*x = LoginSession{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2516,7 +2815,7 @@ func (x *LoginSession) String() string {
 func (*LoginSession) ProtoMessage() {}
 
 func (x *LoginSession) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[26]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2529,7 +2828,7 @@ func (x *LoginSession) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LoginSession.ProtoReflect.Descriptor instead.
 func (*LoginSession) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{26}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LoginSession) GetCollection() string {
@@ -2630,7 +2929,7 @@ type CompleteLoginResponse struct {
 
 func (x *CompleteLoginResponse) Reset() {
 	*x = CompleteLoginResponse{}
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2642,7 +2941,7 @@ func (x *CompleteLoginResponse) String() string {
 func (*CompleteLoginResponse) ProtoMessage() {}
 
 func (x *CompleteLoginResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_holdfast_v1_credential_service_proto_msgTypes[27]
+	mi := &file_holdfast_v1_credential_service_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2655,7 +2954,7 @@ func (x *CompleteLoginResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CompleteLoginResponse.ProtoReflect.Descriptor instead.
 func (*CompleteLoginResponse) Descriptor() ([]byte, []int) {
-	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{27}
+	return file_holdfast_v1_credential_service_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CompleteLoginResponse) GetActivity() *LoginActivity {
@@ -2715,7 +3014,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x0erecovery_codes\x18\t \x01(\v2\x1a.holdfast.v1.RecoveryCodesH\x00R\rrecoveryCodesB\a\n" +
 	"\x05value\".\n" +
 	"\fPasswordHash\x12\x18\n" +
-	"\x04hash\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04hash:\x04\x90\x8a#\x01\"\xbb\x04\n" +
+	"\x04hash\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04hash:\x04\x90\x8a#\x01\"\xe6\x04\n" +
 	"\aPasskey\x12\x1b\n" +
 	"\x06raw_id\x18\x01 \x01(\fB\x04\xe2A\x01\x02R\x05rawId\x12#\n" +
 	"\n" +
@@ -2734,7 +3033,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x05rp_id\x18\n" +
 	" \x01(\tB\x04\xe2A\x01\x01R\x04rpId\x123\n" +
 	"\x12attestation_object\x18\v \x01(\fB\x04\xe2A\x01\x01R\x11attestationObject\x12E\n" +
-	"\x1cattestation_client_data_json\x18\f \x01(\fB\x04\xe2A\x01\x01R\x19attestationClientDataJsonB\x12\n" +
+	"\x1cattestation_client_data_json\x18\f \x01(\fB\x04\xe2A\x01\x01R\x19attestationClientDataJson\x12)\n" +
+	"\rsecond_factor\x18\r \x01(\bB\x04\xe2A\x01\x01R\fsecondFactorB\x12\n" +
 	"\x10_backup_eligibleB\x0f\n" +
 	"\r_backup_stateB\x10\n" +
 	"\x0e_user_verified\"\xc1\x01\n" +
@@ -2747,11 +3047,12 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x05codes\x18\x01 \x03(\v2\x19.holdfast.v1.RecoveryCodeB\x04\xe2A\x01\x02R\x05codes\"k\n" +
 	"\fRecoveryCode\x12\x18\n" +
 	"\x04hash\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04hash\x12;\n" +
-	"\buse_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\auseTime:\x04\x90\x8a#\x01\"\xc1\x01\n" +
+	"\buse_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x03R\auseTime:\x04\x90\x8a#\x01\"\xf7\x01\n" +
 	"\rLoginActivity\x12<\n" +
 	"\flast_success\x18\x01 \x01(\v2\x19.holdfast.v1.LoginAttemptR\vlastSuccess\x12<\n" +
 	"\flast_failure\x18\x02 \x01(\v2\x19.holdfast.v1.LoginAttemptR\vlastFailure\x124\n" +
-	"\x16failures_since_success\x18\x03 \x01(\x04R\x14failuresSinceSuccess\"V\n" +
+	"\x16failures_since_success\x18\x03 \x01(\x04R\x14failuresSinceSuccess\x124\n" +
+	"\x16second_factor_failures\x18\x04 \x01(\x04R\x14secondFactorFailures\"V\n" +
 	"\fLoginAttempt\x12\x16\n" +
 	"\x06method\x18\x01 \x01(\tR\x06method\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\xe6\x02\n" +
@@ -2813,7 +3114,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x17ListCredentialsResponse\x129\n" +
 	"\vcredentials\x18\x01 \x03(\v2\x17.holdfast.v1.CredentialR\vcredentials\x126\n" +
 	"\bactivity\x18\x02 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\x97\x04\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xc8\x04\n" +
 	"\x15GetLoginRecordRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x01R\x06parent\x12$\n" +
 	"\n" +
@@ -2827,7 +3128,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x04name\x18\b \x01(\tB\x04\xe2A\x01\x01R\x04name\x12*\n" +
 	"\x0epasskey_raw_id\x18\t \x01(\fB\x04\xe2A\x01\x01R\fpasskeyRawId\x12=\n" +
 	"\tread_mask\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\xf9\x03\n" +
+	" \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12)\n" +
+	"\rpending_login\x18\v \x01(\tB\x04\xe2A\x01\x01R\fpendingLogin:\x04\x90\x8a#\x01\"\xf2\x04\n" +
 	"\x16GetLoginRecordResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12F\n" +
 	"\x12matched_identifier\x18\x02 \x01(\v2\x17.holdfast.v1.IdentifierR\x11matchedIdentifier\x12/\n" +
@@ -2840,7 +3142,24 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\vmerged_into\x18\t \x01(\tR\n" +
 	"mergedInto\x12#\n" +
 	"\rsession_stamp\x18\n" +
-	" \x01(\tR\fsessionStamp\"\xc5\x03\n" +
+	" \x01(\tR\fsessionStamp\x129\n" +
+	"\x16second_factor_required\x18\v \x01(\bH\x00R\x14secondFactorRequired\x88\x01\x01\x12!\n" +
+	"\ffirst_method\x18\f \x01(\tR\vfirstMethodB\x19\n" +
+	"\x17_second_factor_required\"v\n" +
+	"\x11BeginLoginRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x1c\n" +
+	"\x06method\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x06method\x12)\n" +
+	"\rsession_stamp\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\fsessionStamp\"|\n" +
+	"\x12BeginLoginResponse\x12#\n" +
+	"\rpending_login\x18\x01 \x01(\tR\fpendingLogin\x12;\n" +
+	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
+	"expireTime:\x04\x90\x8a#\x01\"\xe2\x01\n" +
+	"\fOtherFactors\x12%\n" +
+	"\rpending_login\x18\x01 \x01(\tH\x00R\fpendingLogin\x124\n" +
+	"\x15first_factor_verified\x18\x02 \x01(\bH\x00R\x13firstFactorVerified\x120\n" +
+	"\x14second_factor_waiver\x18\x03 \x01(\tR\x12secondFactorWaiver\x124\n" +
+	"\x16second_factor_verified\x18\x04 \x01(\bR\x14secondFactorVerified:\x04\x90\x8a#\x01B\a\n" +
+	"\x05first\"\xaa\x04\n" +
 	"\x12RecordLoginRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x126\n" +
 	"\x06result\x18\x02 \x01(\x0e2\x18.holdfast.v1.LoginResultB\x04\xe2A\x01\x02R\x06result\x12\x1c\n" +
@@ -2851,7 +3170,10 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x04totp\x18\b \x01(\v2\x14.holdfast.v1.TotpUseH\x00R\x04totp\x126\n" +
 	"\bpassword\x18\t \x01(\v2\x18.holdfast.v1.PasswordUseH\x00R\bpassword\x12#\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestIdB\x06\n" +
+	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12D\n" +
+	"\rother_factors\x18\n" +
+	" \x01(\v2\x19.holdfast.v1.OtherFactorsB\x04\xe2A\x01\x01R\fotherFactors\x12\x1d\n" +
+	"\ais_past\x18\v \x01(\bB\x04\xe2A\x01\x01R\x06isPastB\x06\n" +
 	"\x04used\"\xe0\x01\n" +
 	"\n" +
 	"PasskeyUse\x12)\n" +
@@ -2876,7 +3198,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x13RecordLoginResponse\x126\n" +
 	"\bactivity\x18\x01 \x01(\v2\x1a.holdfast.v1.LoginActivityR\bactivity\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12/\n" +
-	"\x05state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\x05state\"\x86\x04\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x19.holdfast.v1.AccountStateR\x05state\"\xcc\x04\n" +
 	"\x14CompleteLoginRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x126\n" +
 	"\x06result\x18\x02 \x01(\x0e2\x18.holdfast.v1.LoginResultB\x04\xe2A\x01\x02R\x06result\x12\x1c\n" +
@@ -2889,7 +3211,8 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\asession\x18\n" +
 	" \x01(\v2\x19.holdfast.v1.LoginSessionB\x04\xe2A\x01\x01R\asession\x12#\n" +
 	"\n" +
-	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestIdB\x06\n" +
+	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12D\n" +
+	"\rother_factors\x18\v \x01(\v2\x19.holdfast.v1.OtherFactorsB\x04\xe2A\x01\x01R\fotherFactorsB\x06\n" +
 	"\x04used\"\xa8\x02\n" +
 	"\fLoginSession\x12$\n" +
 	"\n" +
@@ -2923,7 +3246,7 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\vLoginResult\x12\x1c\n" +
 	"\x18LOGIN_RESULT_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14LOGIN_RESULT_SUCCESS\x10\x01\x12\x18\n" +
-	"\x14LOGIN_RESULT_FAILURE\x10\x022\xec\x06\n" +
+	"\x14LOGIN_RESULT_FAILURE\x10\x022\xd6\a\n" +
 	"\x11CredentialService\x12q\n" +
 	"\rAddCredential\x12!.holdfast.v1.AddCredentialRequest\x1a\".holdfast.v1.AddCredentialResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\x05login8\x01@\x01\x12}\n" +
@@ -2932,7 +3255,9 @@ const file_holdfast_v1_credential_service_proto_rawDesc = "" +
 	"\x10RevokeCredential\x12$.holdfast.v1.RevokeCredentialRequest\x1a%.holdfast.v1.RevokeCredentialResponse\"\"\x92\x8a#\x1e\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\x05login8\x01@\x01\x12\x80\x01\n" +
 	"\x0fListCredentials\x12#.holdfast.v1.ListCredentialsRequest\x1a$.holdfast.v1.ListCredentialsResponse\"\"\x92\x8a#\x1e\b\x01\x10\x02\x18\x02 \x05(<2\asupport2\x05login8\x01@\x01\x12t\n" +
-	"\x0eGetLoginRecord\x12\".holdfast.v1.GetLoginRecordRequest\x1a#.holdfast.v1.GetLoginRecordResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\x05login8\x01@\x01\x12k\n" +
+	"\x0eGetLoginRecord\x12\".holdfast.v1.GetLoginRecordRequest\x1a#.holdfast.v1.GetLoginRecordResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\x05login8\x01@\x01\x12h\n" +
+	"\n" +
+	"BeginLogin\x12\x1e.holdfast.v1.BeginLoginRequest\x1a\x1f.holdfast.v1.BeginLoginResponse\"\x19\x92\x8a#\x15\b\x01\x10\x02\x18\x02 \x05(<2\x05login8\x01@\x01\x12k\n" +
 	"\vRecordLogin\x12\x1f.holdfast.v1.RecordLoginRequest\x1a .holdfast.v1.RecordLoginResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\x05login8\x01@\x01\x12q\n" +
 	"\rCompleteLogin\x12!.holdfast.v1.CompleteLoginRequest\x1a\".holdfast.v1.CompleteLoginResponse\"\x19\x92\x8a#\x15\b\x02\x10\x01\x18\x03 \n" +
@@ -2952,7 +3277,7 @@ func file_holdfast_v1_credential_service_proto_rawDescGZIP() []byte {
 }
 
 var file_holdfast_v1_credential_service_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_holdfast_v1_credential_service_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
+var file_holdfast_v1_credential_service_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_holdfast_v1_credential_service_proto_goTypes = []any{
 	(CredentialKind)(0),               // 0: holdfast.v1.CredentialKind
 	(TotpAlgorithm)(0),                // 1: holdfast.v1.TotpAlgorithm
@@ -2976,104 +3301,112 @@ var file_holdfast_v1_credential_service_proto_goTypes = []any{
 	(*ListCredentialsResponse)(nil),   // 19: holdfast.v1.ListCredentialsResponse
 	(*GetLoginRecordRequest)(nil),     // 20: holdfast.v1.GetLoginRecordRequest
 	(*GetLoginRecordResponse)(nil),    // 21: holdfast.v1.GetLoginRecordResponse
-	(*RecordLoginRequest)(nil),        // 22: holdfast.v1.RecordLoginRequest
-	(*PasskeyUse)(nil),                // 23: holdfast.v1.PasskeyUse
-	(*RecoveryCodeUse)(nil),           // 24: holdfast.v1.RecoveryCodeUse
-	(*PasswordUse)(nil),               // 25: holdfast.v1.PasswordUse
-	(*TotpUse)(nil),                   // 26: holdfast.v1.TotpUse
-	(*RecordLoginResponse)(nil),       // 27: holdfast.v1.RecordLoginResponse
-	(*CompleteLoginRequest)(nil),      // 28: holdfast.v1.CompleteLoginRequest
-	(*LoginSession)(nil),              // 29: holdfast.v1.LoginSession
-	(*CompleteLoginResponse)(nil),     // 30: holdfast.v1.CompleteLoginResponse
-	(*timestamppb.Timestamp)(nil),     // 31: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 32: google.protobuf.Duration
-	(*RequestContext)(nil),            // 33: holdfast.v1.RequestContext
-	(*Consistency)(nil),               // 34: holdfast.v1.Consistency
-	(IdentifierKind)(0),               // 35: holdfast.v1.IdentifierKind
-	(*fieldmaskpb.FieldMask)(nil),     // 36: google.protobuf.FieldMask
-	(*Identifier)(nil),                // 37: holdfast.v1.Identifier
-	(AccountState)(0),                 // 38: holdfast.v1.AccountState
-	(*Restriction)(nil),               // 39: holdfast.v1.Restriction
-	(*Account)(nil),                   // 40: holdfast.v1.Account
+	(*BeginLoginRequest)(nil),         // 22: holdfast.v1.BeginLoginRequest
+	(*BeginLoginResponse)(nil),        // 23: holdfast.v1.BeginLoginResponse
+	(*OtherFactors)(nil),              // 24: holdfast.v1.OtherFactors
+	(*RecordLoginRequest)(nil),        // 25: holdfast.v1.RecordLoginRequest
+	(*PasskeyUse)(nil),                // 26: holdfast.v1.PasskeyUse
+	(*RecoveryCodeUse)(nil),           // 27: holdfast.v1.RecoveryCodeUse
+	(*PasswordUse)(nil),               // 28: holdfast.v1.PasswordUse
+	(*TotpUse)(nil),                   // 29: holdfast.v1.TotpUse
+	(*RecordLoginResponse)(nil),       // 30: holdfast.v1.RecordLoginResponse
+	(*CompleteLoginRequest)(nil),      // 31: holdfast.v1.CompleteLoginRequest
+	(*LoginSession)(nil),              // 32: holdfast.v1.LoginSession
+	(*CompleteLoginResponse)(nil),     // 33: holdfast.v1.CompleteLoginResponse
+	(*timestamppb.Timestamp)(nil),     // 34: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 35: google.protobuf.Duration
+	(*RequestContext)(nil),            // 36: holdfast.v1.RequestContext
+	(*Consistency)(nil),               // 37: holdfast.v1.Consistency
+	(IdentifierKind)(0),               // 38: holdfast.v1.IdentifierKind
+	(*fieldmaskpb.FieldMask)(nil),     // 39: google.protobuf.FieldMask
+	(*Identifier)(nil),                // 40: holdfast.v1.Identifier
+	(AccountState)(0),                 // 41: holdfast.v1.AccountState
+	(*Restriction)(nil),               // 42: holdfast.v1.Restriction
+	(*Account)(nil),                   // 43: holdfast.v1.Account
 }
 var file_holdfast_v1_credential_service_proto_depIdxs = []int32{
-	31, // 0: holdfast.v1.Credential.create_time:type_name -> google.protobuf.Timestamp
-	31, // 1: holdfast.v1.Credential.update_time:type_name -> google.protobuf.Timestamp
-	31, // 2: holdfast.v1.Credential.last_use_time:type_name -> google.protobuf.Timestamp
+	34, // 0: holdfast.v1.Credential.create_time:type_name -> google.protobuf.Timestamp
+	34, // 1: holdfast.v1.Credential.update_time:type_name -> google.protobuf.Timestamp
+	34, // 2: holdfast.v1.Credential.last_use_time:type_name -> google.protobuf.Timestamp
 	4,  // 3: holdfast.v1.Credential.password_hash:type_name -> holdfast.v1.PasswordHash
 	5,  // 4: holdfast.v1.Credential.passkey:type_name -> holdfast.v1.Passkey
 	6,  // 5: holdfast.v1.Credential.totp:type_name -> holdfast.v1.Totp
 	7,  // 6: holdfast.v1.Credential.recovery_codes:type_name -> holdfast.v1.RecoveryCodes
 	1,  // 7: holdfast.v1.Totp.algorithm:type_name -> holdfast.v1.TotpAlgorithm
-	32, // 8: holdfast.v1.Totp.period:type_name -> google.protobuf.Duration
+	35, // 8: holdfast.v1.Totp.period:type_name -> google.protobuf.Duration
 	8,  // 9: holdfast.v1.RecoveryCodes.codes:type_name -> holdfast.v1.RecoveryCode
-	31, // 10: holdfast.v1.RecoveryCode.use_time:type_name -> google.protobuf.Timestamp
+	34, // 10: holdfast.v1.RecoveryCode.use_time:type_name -> google.protobuf.Timestamp
 	10, // 11: holdfast.v1.LoginActivity.last_success:type_name -> holdfast.v1.LoginAttempt
 	10, // 12: holdfast.v1.LoginActivity.last_failure:type_name -> holdfast.v1.LoginAttempt
-	31, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
+	34, // 13: holdfast.v1.LoginAttempt.time:type_name -> google.protobuf.Timestamp
 	3,  // 14: holdfast.v1.AddCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	33, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	36, // 15: holdfast.v1.AddCredentialRequest.context:type_name -> holdfast.v1.RequestContext
 	14, // 16: holdfast.v1.AddCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
 	3,  // 17: holdfast.v1.AddCredentialResponse.credential:type_name -> holdfast.v1.Credential
 	3,  // 18: holdfast.v1.ReplaceCredentialRequest.credential:type_name -> holdfast.v1.Credential
-	33, // 19: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	36, // 19: holdfast.v1.ReplaceCredentialRequest.context:type_name -> holdfast.v1.RequestContext
 	14, // 20: holdfast.v1.ReplaceCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
 	3,  // 21: holdfast.v1.ReplaceCredentialResponse.credential:type_name -> holdfast.v1.Credential
-	33, // 22: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
+	36, // 22: holdfast.v1.RevokeCredentialRequest.context:type_name -> holdfast.v1.RequestContext
 	14, // 23: holdfast.v1.RevokeCredentialRequest.kept_session:type_name -> holdfast.v1.KeptSession
-	34, // 24: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
+	37, // 24: holdfast.v1.ListCredentialsRequest.consistency:type_name -> holdfast.v1.Consistency
 	3,  // 25: holdfast.v1.ListCredentialsResponse.credentials:type_name -> holdfast.v1.Credential
 	9,  // 26: holdfast.v1.ListCredentialsResponse.activity:type_name -> holdfast.v1.LoginActivity
-	35, // 27: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
+	38, // 27: holdfast.v1.GetLoginRecordRequest.identifier_kind:type_name -> holdfast.v1.IdentifierKind
 	0,  // 28: holdfast.v1.GetLoginRecordRequest.credential_kinds:type_name -> holdfast.v1.CredentialKind
-	34, // 29: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
-	33, // 30: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
-	36, // 31: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
-	37, // 32: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
-	38, // 33: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
-	39, // 34: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
+	37, // 29: holdfast.v1.GetLoginRecordRequest.consistency:type_name -> holdfast.v1.Consistency
+	36, // 30: holdfast.v1.GetLoginRecordRequest.context:type_name -> holdfast.v1.RequestContext
+	39, // 31: holdfast.v1.GetLoginRecordRequest.read_mask:type_name -> google.protobuf.FieldMask
+	40, // 32: holdfast.v1.GetLoginRecordResponse.matched_identifier:type_name -> holdfast.v1.Identifier
+	41, // 33: holdfast.v1.GetLoginRecordResponse.state:type_name -> holdfast.v1.AccountState
+	42, // 34: holdfast.v1.GetLoginRecordResponse.restrictions:type_name -> holdfast.v1.Restriction
 	3,  // 35: holdfast.v1.GetLoginRecordResponse.credentials:type_name -> holdfast.v1.Credential
 	9,  // 36: holdfast.v1.GetLoginRecordResponse.activity:type_name -> holdfast.v1.LoginActivity
-	40, // 37: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
-	2,  // 38: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	31, // 39: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
-	23, // 40: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
-	24, // 41: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
-	26, // 42: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
-	25, // 43: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
-	9,  // 44: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	38, // 45: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
-	2,  // 46: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
-	31, // 47: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
-	23, // 48: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
-	24, // 49: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
-	26, // 50: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
-	25, // 51: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
-	29, // 52: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
-	32, // 53: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
-	31, // 54: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
-	9,  // 55: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
-	38, // 56: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
-	31, // 57: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
-	11, // 58: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
-	13, // 59: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
-	16, // 60: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
-	18, // 61: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
-	20, // 62: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
-	22, // 63: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
-	28, // 64: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
-	12, // 65: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
-	15, // 66: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
-	17, // 67: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
-	19, // 68: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
-	21, // 69: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
-	27, // 70: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
-	30, // 71: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
-	65, // [65:72] is the sub-list for method output_type
-	58, // [58:65] is the sub-list for method input_type
-	58, // [58:58] is the sub-list for extension type_name
-	58, // [58:58] is the sub-list for extension extendee
-	0,  // [0:58] is the sub-list for field type_name
+	43, // 37: holdfast.v1.GetLoginRecordResponse.account:type_name -> holdfast.v1.Account
+	34, // 38: holdfast.v1.BeginLoginResponse.expire_time:type_name -> google.protobuf.Timestamp
+	2,  // 39: holdfast.v1.RecordLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	34, // 40: holdfast.v1.RecordLoginRequest.time:type_name -> google.protobuf.Timestamp
+	26, // 41: holdfast.v1.RecordLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	27, // 42: holdfast.v1.RecordLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	29, // 43: holdfast.v1.RecordLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	28, // 44: holdfast.v1.RecordLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	24, // 45: holdfast.v1.RecordLoginRequest.other_factors:type_name -> holdfast.v1.OtherFactors
+	9,  // 46: holdfast.v1.RecordLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	41, // 47: holdfast.v1.RecordLoginResponse.state:type_name -> holdfast.v1.AccountState
+	2,  // 48: holdfast.v1.CompleteLoginRequest.result:type_name -> holdfast.v1.LoginResult
+	34, // 49: holdfast.v1.CompleteLoginRequest.time:type_name -> google.protobuf.Timestamp
+	26, // 50: holdfast.v1.CompleteLoginRequest.passkey:type_name -> holdfast.v1.PasskeyUse
+	27, // 51: holdfast.v1.CompleteLoginRequest.recovery_code:type_name -> holdfast.v1.RecoveryCodeUse
+	29, // 52: holdfast.v1.CompleteLoginRequest.totp:type_name -> holdfast.v1.TotpUse
+	28, // 53: holdfast.v1.CompleteLoginRequest.password:type_name -> holdfast.v1.PasswordUse
+	32, // 54: holdfast.v1.CompleteLoginRequest.session:type_name -> holdfast.v1.LoginSession
+	24, // 55: holdfast.v1.CompleteLoginRequest.other_factors:type_name -> holdfast.v1.OtherFactors
+	35, // 56: holdfast.v1.LoginSession.ttl:type_name -> google.protobuf.Duration
+	34, // 57: holdfast.v1.LoginSession.expire_time:type_name -> google.protobuf.Timestamp
+	9,  // 58: holdfast.v1.CompleteLoginResponse.activity:type_name -> holdfast.v1.LoginActivity
+	41, // 59: holdfast.v1.CompleteLoginResponse.state:type_name -> holdfast.v1.AccountState
+	34, // 60: holdfast.v1.CompleteLoginResponse.session_expire_time:type_name -> google.protobuf.Timestamp
+	11, // 61: holdfast.v1.CredentialService.AddCredential:input_type -> holdfast.v1.AddCredentialRequest
+	13, // 62: holdfast.v1.CredentialService.ReplaceCredential:input_type -> holdfast.v1.ReplaceCredentialRequest
+	16, // 63: holdfast.v1.CredentialService.RevokeCredential:input_type -> holdfast.v1.RevokeCredentialRequest
+	18, // 64: holdfast.v1.CredentialService.ListCredentials:input_type -> holdfast.v1.ListCredentialsRequest
+	20, // 65: holdfast.v1.CredentialService.GetLoginRecord:input_type -> holdfast.v1.GetLoginRecordRequest
+	22, // 66: holdfast.v1.CredentialService.BeginLogin:input_type -> holdfast.v1.BeginLoginRequest
+	25, // 67: holdfast.v1.CredentialService.RecordLogin:input_type -> holdfast.v1.RecordLoginRequest
+	31, // 68: holdfast.v1.CredentialService.CompleteLogin:input_type -> holdfast.v1.CompleteLoginRequest
+	12, // 69: holdfast.v1.CredentialService.AddCredential:output_type -> holdfast.v1.AddCredentialResponse
+	15, // 70: holdfast.v1.CredentialService.ReplaceCredential:output_type -> holdfast.v1.ReplaceCredentialResponse
+	17, // 71: holdfast.v1.CredentialService.RevokeCredential:output_type -> holdfast.v1.RevokeCredentialResponse
+	19, // 72: holdfast.v1.CredentialService.ListCredentials:output_type -> holdfast.v1.ListCredentialsResponse
+	21, // 73: holdfast.v1.CredentialService.GetLoginRecord:output_type -> holdfast.v1.GetLoginRecordResponse
+	23, // 74: holdfast.v1.CredentialService.BeginLogin:output_type -> holdfast.v1.BeginLoginResponse
+	30, // 75: holdfast.v1.CredentialService.RecordLogin:output_type -> holdfast.v1.RecordLoginResponse
+	33, // 76: holdfast.v1.CredentialService.CompleteLogin:output_type -> holdfast.v1.CompleteLoginResponse
+	69, // [69:77] is the sub-list for method output_type
+	61, // [61:69] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_credential_service_proto_init() }
@@ -3091,19 +3424,24 @@ func file_holdfast_v1_credential_service_proto_init() {
 		(*Credential_RecoveryCodes)(nil),
 	}
 	file_holdfast_v1_credential_service_proto_msgTypes[2].OneofWrappers = []any{}
-	file_holdfast_v1_credential_service_proto_msgTypes[19].OneofWrappers = []any{
+	file_holdfast_v1_credential_service_proto_msgTypes[18].OneofWrappers = []any{}
+	file_holdfast_v1_credential_service_proto_msgTypes[21].OneofWrappers = []any{
+		(*OtherFactors_PendingLogin)(nil),
+		(*OtherFactors_FirstFactorVerified)(nil),
+	}
+	file_holdfast_v1_credential_service_proto_msgTypes[22].OneofWrappers = []any{
 		(*RecordLoginRequest_Passkey)(nil),
 		(*RecordLoginRequest_RecoveryCode)(nil),
 		(*RecordLoginRequest_Totp)(nil),
 		(*RecordLoginRequest_Password)(nil),
 	}
-	file_holdfast_v1_credential_service_proto_msgTypes[20].OneofWrappers = []any{}
-	file_holdfast_v1_credential_service_proto_msgTypes[25].OneofWrappers = []any{
+	file_holdfast_v1_credential_service_proto_msgTypes[23].OneofWrappers = []any{}
+	file_holdfast_v1_credential_service_proto_msgTypes[28].OneofWrappers = []any{
 		(*CompleteLoginRequest_Passkey)(nil),
 		(*CompleteLoginRequest_RecoveryCode)(nil),
 		(*CompleteLoginRequest_Totp)(nil),
 	}
-	file_holdfast_v1_credential_service_proto_msgTypes[26].OneofWrappers = []any{
+	file_holdfast_v1_credential_service_proto_msgTypes[29].OneofWrappers = []any{
 		(*LoginSession_Data)(nil),
 		(*LoginSession_Json)(nil),
 	}
@@ -3113,7 +3451,7 @@ func file_holdfast_v1_credential_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_credential_service_proto_rawDesc), len(file_holdfast_v1_credential_service_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   28,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	CredentialService_RevokeCredential_FullMethodName  = "/holdfast.v1.CredentialService/RevokeCredential"
 	CredentialService_ListCredentials_FullMethodName   = "/holdfast.v1.CredentialService/ListCredentials"
 	CredentialService_GetLoginRecord_FullMethodName    = "/holdfast.v1.CredentialService/GetLoginRecord"
+	CredentialService_BeginLogin_FullMethodName        = "/holdfast.v1.CredentialService/BeginLogin"
 	CredentialService_RecordLogin_FullMethodName       = "/holdfast.v1.CredentialService/RecordLogin"
 	CredentialService_CompleteLogin_FullMethodName     = "/holdfast.v1.CredentialService/CompleteLogin"
 )
@@ -43,6 +44,10 @@ const (
 //
 // What a login has used up stays used, also if the same secret is written back, added again, merged
 // or imported. A new password ends the account's verification codes and its count of failed logins.
+//
+// An account requires a second factor if it has TOTP, or a passkey with `second_factor`. A login
+// then needs a first factor, and a TOTP code, a passkey or a recovery code. A password, a social
+// login and a mailed link are first factors. A passkey with user verification is both.
 type CredentialServiceClient interface {
 	// Adds a credential to an account. An account has at most 32, among them one password hash and
 	// one set of recovery codes. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
@@ -60,21 +65,27 @@ type CredentialServiceClient interface {
 	ListCredentials(ctx context.Context, in *ListCredentialsRequest, opts ...grpc.CallOption) (*ListCredentialsResponse, error)
 	// Reads all that a login needs, as of one moment: the account that an identifier belongs to, its
 	// state, and its credentials with their secrets. Finds only identifiers that may be used to log
-	// in. A caller can name the account instead, for example to renew a session, or a passkey.
-	// Errors: IDENTIFIER_NOT_FOUND; for a named account ACCOUNT_NOT_FOUND and ACCOUNT_PURGED; for a
-	// passkey CREDENTIAL_NOT_FOUND and INDEX_NOT_READY.
+	// in. A caller can name the account, a passkey or a pending login instead. Errors:
+	// IDENTIFIER_NOT_FOUND; for a named account ACCOUNT_NOT_FOUND and ACCOUNT_PURGED; for a passkey
+	// CREDENTIAL_NOT_FOUND and INDEX_NOT_READY; for a pending login PENDING_LOGIN_NOT_FOUND, and
+	// STATE_FORBIDS during a lockout.
 	GetLoginRecord(ctx context.Context, in *GetLoginRecordRequest, opts ...grpc.CallOption) (*GetLoginRecordResponse, error)
-	// Records a login that the caller has verified, or that has failed. The account keeps its
-	// revision and its etag, and there is no entry in the change log. The exception is a failure
-	// after which `RealmConfig.login_failures_max` restricts the account. Errors: ACCOUNT_NOT_FOUND,
-	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge), CREDENTIAL_NOT_FOUND, CREDENTIAL_USED,
-	// ETAG_MISMATCH.
+	// Issues a pending login: a token that says that the first factor was right. Keep it with the
+	// browser until the second factor arrives. It is no session, and nothing is stored. It ends after
+	// five minutes, with the account's sessions, or when a login succeeds with it. Errors:
+	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS, SESSION_STAMP_OUTDATED.
+	BeginLogin(ctx context.Context, in *BeginLoginRequest, opts ...grpc.CallOption) (*BeginLoginResponse, error)
+	// Records a login that the caller has verified, or that has failed. A successful one needs an
+	// ACTIVE account, and each factor that the account requires. The account keeps its revision and
+	// its etag, unless a failure locks it. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS,
+	// CREDENTIAL_NOT_FOUND, CREDENTIAL_USED, ETAG_MISMATCH, SECOND_FACTOR_REQUIRED,
+	// PENDING_LOGIN_NOT_FOUND.
 	RecordLogin(ctx context.Context, in *RecordLoginRequest, opts ...grpc.CallOption) (*RecordLoginResponse, error)
 	// Records a login like RecordLogin, and stores its session like PutItem, as one change. A failed
-	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
-	// nothing is counted, used up or stored. The caller must be allowed to write the session's
-	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
-	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED.
+	// login counts, and stores no session. After an error, nothing is counted, used up or stored. The
+	// caller must be allowed to write the session's collection. Errors: those of RecordLogin,
+	// LIMIT_EXCEEDED, STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING,
+	// SESSION_STAMP_OUTDATED.
 	CompleteLogin(ctx context.Context, in *CompleteLoginRequest, opts ...grpc.CallOption) (*CompleteLoginResponse, error)
 }
 
@@ -136,6 +147,16 @@ func (c *credentialServiceClient) GetLoginRecord(ctx context.Context, in *GetLog
 	return out, nil
 }
 
+func (c *credentialServiceClient) BeginLogin(ctx context.Context, in *BeginLoginRequest, opts ...grpc.CallOption) (*BeginLoginResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BeginLoginResponse)
+	err := c.cc.Invoke(ctx, CredentialService_BeginLogin_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *credentialServiceClient) RecordLogin(ctx context.Context, in *RecordLoginRequest, opts ...grpc.CallOption) (*RecordLoginResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RecordLoginResponse)
@@ -169,6 +190,10 @@ func (c *credentialServiceClient) CompleteLogin(ctx context.Context, in *Complet
 //
 // What a login has used up stays used, also if the same secret is written back, added again, merged
 // or imported. A new password ends the account's verification codes and its count of failed logins.
+//
+// An account requires a second factor if it has TOTP, or a passkey with `second_factor`. A login
+// then needs a first factor, and a TOTP code, a passkey or a recovery code. A password, a social
+// login and a mailed link are first factors. A passkey with user verification is both.
 type CredentialServiceServer interface {
 	// Adds a credential to an account. An account has at most 32, among them one password hash and
 	// one set of recovery codes. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
@@ -186,21 +211,27 @@ type CredentialServiceServer interface {
 	ListCredentials(context.Context, *ListCredentialsRequest) (*ListCredentialsResponse, error)
 	// Reads all that a login needs, as of one moment: the account that an identifier belongs to, its
 	// state, and its credentials with their secrets. Finds only identifiers that may be used to log
-	// in. A caller can name the account instead, for example to renew a session, or a passkey.
-	// Errors: IDENTIFIER_NOT_FOUND; for a named account ACCOUNT_NOT_FOUND and ACCOUNT_PURGED; for a
-	// passkey CREDENTIAL_NOT_FOUND and INDEX_NOT_READY.
+	// in. A caller can name the account, a passkey or a pending login instead. Errors:
+	// IDENTIFIER_NOT_FOUND; for a named account ACCOUNT_NOT_FOUND and ACCOUNT_PURGED; for a passkey
+	// CREDENTIAL_NOT_FOUND and INDEX_NOT_READY; for a pending login PENDING_LOGIN_NOT_FOUND, and
+	// STATE_FORBIDS during a lockout.
 	GetLoginRecord(context.Context, *GetLoginRecordRequest) (*GetLoginRecordResponse, error)
-	// Records a login that the caller has verified, or that has failed. The account keeps its
-	// revision and its etag, and there is no entry in the change log. The exception is a failure
-	// after which `RealmConfig.login_failures_max` restricts the account. Errors: ACCOUNT_NOT_FOUND,
-	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge), CREDENTIAL_NOT_FOUND, CREDENTIAL_USED,
-	// ETAG_MISMATCH.
+	// Issues a pending login: a token that says that the first factor was right. Keep it with the
+	// browser until the second factor arrives. It is no session, and nothing is stored. It ends after
+	// five minutes, with the account's sessions, or when a login succeeds with it. Errors:
+	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS, SESSION_STAMP_OUTDATED.
+	BeginLogin(context.Context, *BeginLoginRequest) (*BeginLoginResponse, error)
+	// Records a login that the caller has verified, or that has failed. A successful one needs an
+	// ACTIVE account, and each factor that the account requires. The account keeps its revision and
+	// its etag, unless a failure locks it. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS,
+	// CREDENTIAL_NOT_FOUND, CREDENTIAL_USED, ETAG_MISMATCH, SECOND_FACTOR_REQUIRED,
+	// PENDING_LOGIN_NOT_FOUND.
 	RecordLogin(context.Context, *RecordLoginRequest) (*RecordLoginResponse, error)
 	// Records a login like RecordLogin, and stores its session like PutItem, as one change. A failed
-	// login counts, and stores no session. A successful one needs an ACTIVE account. After an error,
-	// nothing is counted, used up or stored. The caller must be allowed to write the session's
-	// collection. Errors: those of RecordLogin, STATE_FORBIDS, LIMIT_EXCEEDED, STORAGE_SHARE_USED,
-	// ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING, SESSION_STAMP_OUTDATED.
+	// login counts, and stores no session. After an error, nothing is counted, used up or stored. The
+	// caller must be allowed to write the session's collection. Errors: those of RecordLogin,
+	// LIMIT_EXCEEDED, STORAGE_SHARE_USED, ITEM_KEY_UNAVAILABLE, ITEMS_MOVING, SESSION_STAMP_MISSING,
+	// SESSION_STAMP_OUTDATED.
 	CompleteLogin(context.Context, *CompleteLoginRequest) (*CompleteLoginResponse, error)
 	mustEmbedUnimplementedCredentialServiceServer()
 }
@@ -226,6 +257,9 @@ func (UnimplementedCredentialServiceServer) ListCredentials(context.Context, *Li
 }
 func (UnimplementedCredentialServiceServer) GetLoginRecord(context.Context, *GetLoginRecordRequest) (*GetLoginRecordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetLoginRecord not implemented")
+}
+func (UnimplementedCredentialServiceServer) BeginLogin(context.Context, *BeginLoginRequest) (*BeginLoginResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method BeginLogin not implemented")
 }
 func (UnimplementedCredentialServiceServer) RecordLogin(context.Context, *RecordLoginRequest) (*RecordLoginResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RecordLogin not implemented")
@@ -344,6 +378,24 @@ func _CredentialService_GetLoginRecord_Handler(srv interface{}, ctx context.Cont
 	return interceptor(ctx, in, info, handler)
 }
 
+func _CredentialService_BeginLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BeginLoginRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(CredentialServiceServer).BeginLogin(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: CredentialService_BeginLogin_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(CredentialServiceServer).BeginLogin(ctx, req.(*BeginLoginRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _CredentialService_RecordLogin_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RecordLoginRequest)
 	if err := dec(in); err != nil {
@@ -406,6 +458,10 @@ var CredentialService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "GetLoginRecord",
 			Handler:    _CredentialService_GetLoginRecord_Handler,
+		},
+		{
+			MethodName: "BeginLogin",
+			Handler:    _CredentialService_BeginLogin_Handler,
 		},
 		{
 			MethodName: "RecordLogin",

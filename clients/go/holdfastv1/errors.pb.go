@@ -141,7 +141,7 @@ const (
 	Reason_REASON_OTHER_NODE_ANSWERS Reason = 35
 	// OUT_OF_RANGE: changes after this position or time are no longer kept. Begin a new stream with a
 	// snapshot. metadata `oldest_time_ms`, the time from which on all changes are kept, in
-	// milliseconds since the Unix epoch.
+	// milliseconds since the Unix epoch; `log`, which is `logins` if only login events are lost.
 	Reason_REASON_CURSOR_EXPIRED Reason = 36
 	// NOT_FOUND: the account has no credential with this id and of this kind, or the credential has
 	// no recovery code at this position.
@@ -263,6 +263,25 @@ const (
 	Reason_REASON_SESSION_STAMP_OUTDATED Reason = 77
 	// FAILED_PRECONDITION: the write would leave a session without an expiry.
 	Reason_REASON_SESSION_LIFETIME_MISSING Reason = 78
+	// NOT_FOUND: the session has had another key for a while, so this token may be stolen. The
+	// session has now ended.
+	Reason_REASON_SESSION_TOKEN_REUSED Reason = 79
+	// FAILED_PRECONDITION: the account requires two factors, and the request proves only one.
+	Reason_REASON_SECOND_FACTOR_REQUIRED Reason = 80
+	// NOT_FOUND: the pending login has ended, or never existed. Begin the login again.
+	Reason_REASON_PENDING_LOGIN_NOT_FOUND Reason = 81
+	// NOT_FOUND: the account has this email address in another spelling, which may be another
+	// mailbox. Ask for the code with the stored value.
+	Reason_REASON_IDENTIFIER_SPELLING_DIFFERS Reason = 82
+	// FAILED_PRECONDITION: the change would remove or shorten a restriction, and the request does not
+	// say so. metadata `code`.
+	Reason_REASON_RESTRICTION_WEAKENED Reason = 83
+	// FAILED_PRECONDITION: both accounts have a value for one key, so the merge would drop one.
+	// metadata `field`: `attributes.{name}` or `items.{collection}`.
+	Reason_REASON_MERGE_CONFLICT Reason = 84
+	// FAILED_PRECONDITION: the account has items that may be tokens. The request must say whether to
+	// empty or to keep their collections. metadata `collections`, separated by commas.
+	Reason_REASON_COLLECTION_UNDECIDED Reason = 85
 )
 
 // Enum value maps for Reason.
@@ -347,6 +366,13 @@ var (
 		76: "REASON_SESSION_STAMP_MISSING",
 		77: "REASON_SESSION_STAMP_OUTDATED",
 		78: "REASON_SESSION_LIFETIME_MISSING",
+		79: "REASON_SESSION_TOKEN_REUSED",
+		80: "REASON_SECOND_FACTOR_REQUIRED",
+		81: "REASON_PENDING_LOGIN_NOT_FOUND",
+		82: "REASON_IDENTIFIER_SPELLING_DIFFERS",
+		83: "REASON_RESTRICTION_WEAKENED",
+		84: "REASON_MERGE_CONFLICT",
+		85: "REASON_COLLECTION_UNDECIDED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":                   0,
@@ -428,6 +454,13 @@ var (
 		"REASON_SESSION_STAMP_MISSING":         76,
 		"REASON_SESSION_STAMP_OUTDATED":        77,
 		"REASON_SESSION_LIFETIME_MISSING":      78,
+		"REASON_SESSION_TOKEN_REUSED":          79,
+		"REASON_SECOND_FACTOR_REQUIRED":        80,
+		"REASON_PENDING_LOGIN_NOT_FOUND":       81,
+		"REASON_IDENTIFIER_SPELLING_DIFFERS":   82,
+		"REASON_RESTRICTION_WEAKENED":          83,
+		"REASON_MERGE_CONFLICT":                84,
+		"REASON_COLLECTION_UNDECIDED":          85,
 	}
 )
 
@@ -471,7 +504,9 @@ func (Reason) EnumDescriptor() ([]byte, []int) {
 // VERIFICATION_CODE_EXPIRED, RESTRICTION_NOT_FOUND, LEGAL_HOLD_NOT_FOUND, LEGAL_HOLD,
 // MERGE_FORBIDDEN, ITEM_NOT_FOUND, ITEM_EXISTS, ITEM_NOT_A_COUNTER, ITEM_KEY_UNAVAILABLE,
 // COUNTER_OUT_OF_BOUNDS, ITEM_VALUE_MISMATCH, REALM_MIRRORED, SESSION_STAMP_MISSING,
-// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING. With any other reason the outcome is
+// SESSION_STAMP_OUTDATED, SESSION_LIFETIME_MISSING, SESSION_TOKEN_REUSED, SECOND_FACTOR_REQUIRED,
+// PENDING_LOGIN_NOT_FOUND, IDENTIFIER_SPELLING_DIFFERS, RESTRICTION_WEAKENED, MERGE_CONFLICT,
+// COLLECTION_UNDECIDED. With any other reason the outcome is
 // UNKNOWN. Then `metadata["this_call"]` is `NOT_APPLIED` if this call had no effect and
 // never will. A caller that has sent the request only once then knows that nothing happened.
 // INVALID_FIELD and REALM_NOT_FOUND are not recorded: a request that is invalid only because of the
@@ -596,7 +631,7 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x18holdfast/v1/errors.proto\x12\vholdfast.v1\"H\n" +
 	"\x0eFieldViolation\x12\x14\n" +
 	"\x05field\x18\x01 \x01(\tR\x05field\x12 \n" +
-	"\vdescription\x18\x02 \x01(\tR\vdescription*\xed\x11\n" +
+	"\vdescription\x18\x02 \x01(\tR\vdescription*\xda\x13\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14REASON_INVALID_FIELD\x10\x01\x12\x1c\n" +
@@ -677,7 +712,14 @@ const file_holdfast_v1_errors_proto_rawDesc = "" +
 	"\x16REASON_IDENTITY_NEEDED\x10K\x12 \n" +
 	"\x1cREASON_SESSION_STAMP_MISSING\x10L\x12!\n" +
 	"\x1dREASON_SESSION_STAMP_OUTDATED\x10M\x12#\n" +
-	"\x1fREASON_SESSION_LIFETIME_MISSING\x10N*P\n" +
+	"\x1fREASON_SESSION_LIFETIME_MISSING\x10N\x12\x1f\n" +
+	"\x1bREASON_SESSION_TOKEN_REUSED\x10O\x12!\n" +
+	"\x1dREASON_SECOND_FACTOR_REQUIRED\x10P\x12\"\n" +
+	"\x1eREASON_PENDING_LOGIN_NOT_FOUND\x10Q\x12&\n" +
+	"\"REASON_IDENTIFIER_SPELLING_DIFFERS\x10R\x12\x1f\n" +
+	"\x1bREASON_RESTRICTION_WEAKENED\x10S\x12\x19\n" +
+	"\x15REASON_MERGE_CONFLICT\x10T\x12\x1f\n" +
+	"\x1bREASON_COLLECTION_UNDECIDED\x10U*P\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13OUTCOME_NOT_APPLIED\x10\x01\x12\x13\n" +

@@ -85,7 +85,8 @@ func (IdentifierAvailability) EnumDescriptor() ([]byte, []int) {
 }
 
 // What redeeming a code does. Every code verifies its identifier. If an account has a verified
-// identifier, its unverified ones get no code for LOG_IN, SET_PASSWORD or RETURN.
+// identifier, its unverified ones get no code for LOG_IN, SET_PASSWORD or RETURN. Nor do those that
+// were added to an imported account. Whatever ends sessions also ends codes, other than VERIFY.
 type CodePurpose int32
 
 const (
@@ -100,8 +101,8 @@ const (
 	// It adds an identifier that the account does not have yet, perhaps in place of another one.
 	CodePurpose_CODE_PURPOSE_NEW_IDENTIFIER CodePurpose = 4
 	// It lets a person come back, and may set the password. It undoes a pending deletion. An account
-	// without credentials gets the identifier if it lacks it, even from the quarantine of another
-	// account, unless that one is restricted or held now. Creating it needs the role `login`.
+	// that is not in use yet gets the identifier if it lacks it, even from the quarantine of another
+	// account, unless that one is banned or held now. Creating it needs the role `login`.
 	CodePurpose_CODE_PURPOSE_RETURN CodePurpose = 5
 )
 
@@ -437,7 +438,8 @@ type CreateVerificationCodeRequest struct {
 	// replaces the oldest, if possible one of the same purpose.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The identifier to verify. The account must have it, unless the purpose is NEW_IDENTIFIER or
-	// RETURN.
+	// RETURN. An email address may differ from the stored value only in ASCII case and Unicode
+	// composition.
 	Identifier *IdentifierReference `protobuf:"bytes,2,opt,name=identifier,proto3" json:"identifier,omitempty"`
 	// How redeeming the code proves control, as in `Verification.method`: `[a-z][a-z0-9_]{0,62}`,
 	// such as `email_link`.
@@ -555,8 +557,11 @@ type CreateVerificationCodeResponse struct {
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Where to send the code: the identifier's stored value, or the new one that the code adds. Empty
+	// if this is a late retry and the account has lost the identifier.
+	Recipient     string `protobuf:"bytes,5,opt,name=recipient,proto3" json:"recipient,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateVerificationCodeResponse) Reset() {
@@ -615,6 +620,13 @@ func (x *CreateVerificationCodeResponse) GetConsistencyToken() []byte {
 		return x.ConsistencyToken
 	}
 	return nil
+}
+
+func (x *CreateVerificationCodeResponse) GetRecipient() string {
+	if x != nil {
+		return x.Recipient
+	}
+	return ""
 }
 
 // Request of RedeemVerificationCode.
@@ -727,8 +739,11 @@ type RedeemVerificationCodeResponse struct {
 	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,3,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The session stamp right after this redemption. Begin the session of a magic link with it. Empty
+	// if this is a late retry and the code was forgotten since.
+	SessionStamp  string `protobuf:"bytes,4,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RedeemVerificationCodeResponse) Reset() {
@@ -782,6 +797,13 @@ func (x *RedeemVerificationCodeResponse) GetConsistencyToken() []byte {
 	return nil
 }
 
+func (x *RedeemVerificationCodeResponse) GetSessionStamp() string {
+	if x != nil {
+		return x.SessionStamp
+	}
+	return ""
+}
+
 var File_holdfast_v1_identifier_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
@@ -821,13 +843,14 @@ const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
 	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x06 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x128\n" +
 	"\apurpose\x18\a \x01(\x0e2\x18.holdfast.v1.CodePurposeB\x04\xe2A\x01\x01R\apurpose\x12W\n" +
-	"\x13replaced_identifier\x18\b \x01(\v2 .holdfast.v1.IdentifierReferenceB\x04\xe2A\x01\x01R\x12replacedIdentifier:\x04\x90\x8a#\x01\"\xc0\x01\n" +
+	"\x13replaced_identifier\x18\b \x01(\v2 .holdfast.v1.IdentifierReferenceB\x04\xe2A\x01\x01R\x12replacedIdentifier:\x04\x90\x8a#\x01\"\xde\x01\n" +
 	"\x1eCreateVerificationCodeResponse\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\tR\x04code\x12;\n" +
 	"\vexpire_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12\x1a\n" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken:\x04\x90\x8a#\x01\"\xfa\x02\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\x12\x1c\n" +
+	"\trecipient\x18\x05 \x01(\tR\trecipient:\x04\x90\x8a#\x01\"\xfa\x02\n" +
 	"\x1dRedeemVerificationCodeRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x18\n" +
 	"\x04code\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x04code\x12#\n" +
@@ -836,11 +859,12 @@ const file_holdfast_v1_identifier_service_proto_rawDesc = "" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x128\n" +
 	"\apurpose\x18\x05 \x01(\x0e2\x18.holdfast.v1.CodePurposeB\x04\xe2A\x01\x01R\apurpose\x12D\n" +
 	"\rpassword_hash\x18\x06 \x01(\v2\x19.holdfast.v1.PasswordHashB\x04\xe2A\x01\x01R\fpasswordHash\x12=\n" +
-	"\tread_mask\x18\a \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\x99\x01\n" +
+	"\tread_mask\x18\a \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\xbe\x01\n" +
 	"\x1eRedeemVerificationCodeResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken*\xaf\x01\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\x12#\n" +
+	"\rsession_stamp\x18\x04 \x01(\tR\fsessionStamp*\xaf\x01\n" +
 	"\x16IdentifierAvailability\x12'\n" +
 	"#IDENTIFIER_AVAILABILITY_UNSPECIFIED\x10\x00\x12 \n" +
 	"\x1cIDENTIFIER_AVAILABILITY_FREE\x10\x01\x12!\n" +

@@ -46,9 +46,9 @@ type IdentifierServiceClient interface {
 	// identifier of this account is in quarantine under this value).
 	ReleaseIdentifier(ctx context.Context, in *ReleaseIdentifierRequest, opts ...grpc.CallOption) (*ReleaseIdentifierResponse, error)
 	// Creates a code with which an identifier of an account can be verified. Send the code to the
-	// identifier, for example as part of a link. Holdfast stores only its hash. Errors:
-	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, but for RETURN),
-	// IDENTIFIER_NOT_FOUND.
+	// response's `recipient`, for example as part of a link. Holdfast stores only its hash. Errors:
+	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (during the restriction `takeover`; while
+	// deletion is pending, but for RETURN), IDENTIFIER_NOT_FOUND, IDENTIFIER_SPELLING_DIFFERS.
 	CreateVerificationCode(ctx context.Context, in *CreateVerificationCodeRequest, opts ...grpc.CallOption) (*CreateVerificationCodeResponse, error)
 	// Verifies the identifier for which a code was created, and carries out its purpose in the same
 	// change. A code works once, and ends the other codes of its purpose. Errors: ACCOUNT_NOT_FOUND,
@@ -56,6 +56,10 @@ type IdentifierServiceClient interface {
 	// another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that has
 	// ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the identifier
 	// any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier), LIMIT_EXCEEDED.
+	//
+	// If the account has no verified identifier, a stranger may have created it. A code for LOG_IN,
+	// SET_PASSWORD or RETURN then revokes its credentials and its other identifiers, apart from user
+	// names and what was imported. It ends all sessions and codes, and empties collections of tokens.
 	RedeemVerificationCode(ctx context.Context, in *RedeemVerificationCodeRequest, opts ...grpc.CallOption) (*RedeemVerificationCodeResponse, error)
 }
 
@@ -126,9 +130,9 @@ type IdentifierServiceServer interface {
 	// identifier of this account is in quarantine under this value).
 	ReleaseIdentifier(context.Context, *ReleaseIdentifierRequest) (*ReleaseIdentifierResponse, error)
 	// Creates a code with which an identifier of an account can be verified. Send the code to the
-	// identifier, for example as part of a link. Holdfast stores only its hash. Errors:
-	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, but for RETURN),
-	// IDENTIFIER_NOT_FOUND.
+	// response's `recipient`, for example as part of a link. Holdfast stores only its hash. Errors:
+	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (during the restriction `takeover`; while
+	// deletion is pending, but for RETURN), IDENTIFIER_NOT_FOUND, IDENTIFIER_SPELLING_DIFFERS.
 	CreateVerificationCode(context.Context, *CreateVerificationCodeRequest) (*CreateVerificationCodeResponse, error)
 	// Verifies the identifier for which a code was created, and carries out its purpose in the same
 	// change. A code works once, and ends the other codes of its purpose. Errors: ACCOUNT_NOT_FOUND,
@@ -136,6 +140,10 @@ type IdentifierServiceServer interface {
 	// another purpose), VERIFICATION_CODE_USED, VERIFICATION_CODE_EXPIRED (also for a code that has
 	// ended early, as in a restore), IDENTIFIER_NOT_FOUND (the account does not have the identifier
 	// any more), IDENTIFIER_UNAVAILABLE (another account has the new identifier), LIMIT_EXCEEDED.
+	//
+	// If the account has no verified identifier, a stranger may have created it. A code for LOG_IN,
+	// SET_PASSWORD or RETURN then revokes its credentials and its other identifiers, apart from user
+	// names and what was imported. It ends all sessions and codes, and empties collections of tokens.
 	RedeemVerificationCode(context.Context, *RedeemVerificationCodeRequest) (*RedeemVerificationCodeResponse, error)
 	mustEmbedUnimplementedIdentifierServiceServer()
 }

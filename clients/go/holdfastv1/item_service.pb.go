@@ -358,9 +358,12 @@ type LookupItemRequest struct {
 	// How fresh the response must be. Unset: linearizable.
 	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// The fields of the account to return in `account`, as in GetAccountRequest. Unset: none.
-	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	// Also find the item if its account is restricted or waits for its purge. A lockout hides no
+	// item. Sessions end with their account either way.
+	IncludeInactive bool `protobuf:"varint,6,opt,name=include_inactive,json=includeInactive,proto3" json:"include_inactive,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *LookupItemRequest) Reset() {
@@ -426,6 +429,13 @@ func (x *LookupItemRequest) GetReadMask() *fieldmaskpb.FieldMask {
 		return x.ReadMask
 	}
 	return nil
+}
+
+func (x *LookupItemRequest) GetIncludeInactive() bool {
+	if x != nil {
+		return x.IncludeInactive
+	}
+	return false
 }
 
 // Response of LookupItem.
@@ -895,9 +905,12 @@ type PutItemRequest struct {
 	// Actor and reason. They are kept only if the collection is in the feed.
 	Context *RequestContext `protobuf:"bytes,10,opt,name=context,proto3" json:"context,omitempty"`
 	// For a new session: `GetLoginRecordResponse.session_stamp`. The account must be ACTIVE.
-	SessionStamp  string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SessionStamp string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
+	// With `session_stamp`: as in `OtherFactors`. An account that requires a second factor gets no
+	// new session without it. Errors: SECOND_FACTOR_REQUIRED.
+	SecondFactorWaiver string `protobuf:"bytes,12,opt,name=second_factor_waiver,json=secondFactorWaiver,proto3" json:"second_factor_waiver,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *PutItemRequest) Reset() {
@@ -1014,6 +1027,13 @@ func (x *PutItemRequest) GetContext() *RequestContext {
 func (x *PutItemRequest) GetSessionStamp() string {
 	if x != nil {
 		return x.SessionStamp
+	}
+	return ""
+}
+
+func (x *PutItemRequest) GetSecondFactorWaiver() string {
+	if x != nil {
+		return x.SecondFactorWaiver
 	}
 	return ""
 }
@@ -2206,9 +2226,11 @@ type ItemWrite struct {
 	SessionStamp string `protobuf:"bytes,11,opt,name=session_stamp,json=sessionStamp,proto3" json:"session_stamp,omitempty"`
 	// The new session is that of a login, as in CompleteLogin. See `Collection.evict_oldest`. Only
 	// with `session_stamp`.
-	IsLogin       bool `protobuf:"varint,12,opt,name=is_login,json=isLogin,proto3" json:"is_login,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	IsLogin bool `protobuf:"varint,12,opt,name=is_login,json=isLogin,proto3" json:"is_login,omitempty"`
+	// As in PutItem.
+	SecondFactorWaiver string `protobuf:"bytes,13,opt,name=second_factor_waiver,json=secondFactorWaiver,proto3" json:"second_factor_waiver,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *ItemWrite) Reset() {
@@ -2344,6 +2366,13 @@ func (x *ItemWrite) GetIsLogin() bool {
 	return false
 }
 
+func (x *ItemWrite) GetSecondFactorWaiver() string {
+	if x != nil {
+		return x.SecondFactorWaiver
+	}
+	return ""
+}
+
 type isItemWrite_Change interface {
 	isItemWrite_Change()
 }
@@ -2400,7 +2429,7 @@ type TransactionPart struct {
 	Conditions []*ItemCondition `protobuf:"bytes,2,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// Writes, each of another item.
 	Writes []*ItemWrite `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
-	// If set, the etag that the account must have.
+	// If set, the etag that the account must have. Empty: `account.etag`, as in UpdateAccount.
 	AccountEtag string `protobuf:"bytes,4,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
 	// The new values of the fields in `update_mask`, as in UpdateAccount. Its name is ignored.
 	Account *Account `protobuf:"bytes,5,opt,name=account,proto3" json:"account,omitempty"`
@@ -2412,9 +2441,11 @@ type TransactionPart struct {
 	RemoveAttributes []string `protobuf:"bytes,8,rep,name=remove_attributes,json=removeAttributes,proto3" json:"remove_attributes,omitempty"`
 	// Creates the part's account. Such a part has nothing else but `writes`, and a transaction has
 	// only one. The caller needs a role that may call CreateAccount.
-	NewAccount    *NewAccount `protobuf:"bytes,9,opt,name=new_account,json=newAccount,proto3" json:"new_account,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	NewAccount *NewAccount `protobuf:"bytes,9,opt,name=new_account,json=newAccount,proto3" json:"new_account,omitempty"`
+	// As in UpdateAccount.
+	LiftRestrictions []string `protobuf:"bytes,10,rep,name=lift_restrictions,json=liftRestrictions,proto3" json:"lift_restrictions,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TransactionPart) Reset() {
@@ -2506,6 +2537,13 @@ func (x *TransactionPart) GetRemoveAttributes() []string {
 func (x *TransactionPart) GetNewAccount() *NewAccount {
 	if x != nil {
 		return x.NewAccount
+	}
+	return nil
+}
+
+func (x *TransactionPart) GetLiftRestrictions() []string {
+	if x != nil {
+		return x.LiftRestrictions
 	}
 	return nil
 }
@@ -2631,7 +2669,7 @@ type TransactRequest struct {
 	Conditions []*ItemCondition `protobuf:"bytes,2,rep,name=conditions,proto3" json:"conditions,omitempty"`
 	// Up to 100 writes, each of another item. Their values have at most 1 MiB together.
 	Writes []*ItemWrite `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
-	// If set, the etag that the account must have.
+	// If set, the etag that the account must have. Empty: `account.etag`, as in UpdateAccount.
 	AccountEtag string `protobuf:"bytes,4,opt,name=account_etag,json=accountEtag,proto3" json:"account_etag,omitempty"`
 	// The new values of the fields in `update_mask`, as in UpdateAccount. Its name is ignored.
 	Account *Account `protobuf:"bytes,5,opt,name=account,proto3" json:"account,omitempty"`
@@ -2653,9 +2691,11 @@ type TransactRequest struct {
 	Parent string `protobuf:"bytes,13,opt,name=parent,proto3" json:"parent,omitempty"`
 	// Up to 25 parts, each about another account. The limits of `conditions` and `writes` apply to
 	// all parts together. The error of a part has its position in metadata `part`.
-	Parts         []*TransactionPart `protobuf:"bytes,14,rep,name=parts,proto3" json:"parts,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Parts []*TransactionPart `protobuf:"bytes,14,rep,name=parts,proto3" json:"parts,omitempty"`
+	// As in UpdateAccount.
+	LiftRestrictions []string `protobuf:"bytes,15,rep,name=lift_restrictions,json=liftRestrictions,proto3" json:"lift_restrictions,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *TransactRequest) Reset() {
@@ -2782,6 +2822,13 @@ func (x *TransactRequest) GetParent() string {
 func (x *TransactRequest) GetParts() []*TransactionPart {
 	if x != nil {
 		return x.Parts
+	}
+	return nil
+}
+
+func (x *TransactRequest) GetLiftRestrictions() []string {
+	if x != nil {
+		return x.LiftRestrictions
 	}
 	return nil
 }
@@ -3196,7 +3243,13 @@ type RotateSessionRequest struct {
 	//	*RotateSessionRequest_Json
 	Value isRotateSessionRequest_Value `protobuf_oneof:"value"`
 	// A UUIDv7. A retry must send the same one.
-	RequestId     string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	RequestId string `protobuf:"bytes,5,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The key that the session had before its first rotation. Put it into each new token, so that the
+	// reuse of any earlier token is noticed. Empty: the key in `name`, so that only the reuse of
+	// the previous key is noticed. A key that belongs to another session is ignored.
+	FirstKey string `protobuf:"bytes,6,opt,name=first_key,json=firstKey,proto3" json:"first_key,omitempty"`
+	// The fields of the account to return in `account`, as in GetAccountRequest. Unset: none.
+	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,7,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3277,6 +3330,20 @@ func (x *RotateSessionRequest) GetRequestId() string {
 	return ""
 }
 
+func (x *RotateSessionRequest) GetFirstKey() string {
+	if x != nil {
+		return x.FirstKey
+	}
+	return ""
+}
+
+func (x *RotateSessionRequest) GetReadMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.ReadMask
+	}
+	return nil
+}
+
 type isRotateSessionRequest_Value interface {
 	isRotateSessionRequest_Value()
 }
@@ -3306,8 +3373,14 @@ type RotateSessionResponse struct {
 	ExpireTime *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expire_time,json=expireTime,proto3" json:"expire_time,omitempty"`
 	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
 	ConsistencyToken []byte `protobuf:"bytes,4,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The session under its new key, as it is now. Unset if this is a late retry, and it is gone.
+	Item *Item `protobuf:"bytes,5,opt,name=item,proto3" json:"item,omitempty"`
+	// The account's state now.
+	AccountState AccountState `protobuf:"varint,6,opt,name=account_state,json=accountState,proto3,enum=holdfast.v1.AccountState" json:"account_state,omitempty"`
+	// The fields of the account that `read_mask` names. Unset without a mask, or without `item`.
+	Account       *Account `protobuf:"bytes,7,opt,name=account,proto3" json:"account,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RotateSessionResponse) Reset() {
@@ -3364,6 +3437,27 @@ func (x *RotateSessionResponse) GetExpireTime() *timestamppb.Timestamp {
 func (x *RotateSessionResponse) GetConsistencyToken() []byte {
 	if x != nil {
 		return x.ConsistencyToken
+	}
+	return nil
+}
+
+func (x *RotateSessionResponse) GetItem() *Item {
+	if x != nil {
+		return x.Item
+	}
+	return nil
+}
+
+func (x *RotateSessionResponse) GetAccountState() AccountState {
+	if x != nil {
+		return x.AccountState
+	}
+	return AccountState_ACCOUNT_STATE_UNSPECIFIED
+}
+
+func (x *RotateSessionResponse) GetAccount() *Account {
+	if x != nil {
+		return x.Account
 	}
 	return nil
 }
@@ -3643,7 +3737,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\vconsistency\x18\x02 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\"e\n" +
 	"\x0fGetItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xf6\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xa7\x02\n" +
 	"\x11LookupItemRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12$\n" +
 	"\n" +
@@ -3651,7 +3745,8 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"collection\x12\x16\n" +
 	"\x03key\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\x03key\x12@\n" +
 	"\vconsistency\x18\x04 \x01(\v2\x18.holdfast.v1.ConsistencyB\x04\xe2A\x01\x01R\vconsistency\x12=\n" +
-	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01\"\xd1\x02\n" +
+	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12/\n" +
+	"\x10include_inactive\x18\x06 \x01(\bB\x04\xe2A\x01\x01R\x0fincludeInactive:\x04\x90\x8a#\x01\"\xd1\x02\n" +
 	"\x12LookupItemResponse\x12%\n" +
 	"\x04item\x18\x01 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12\x1d\n" +
 	"\n" +
@@ -3690,7 +3785,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x11ListItemsResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.holdfast.v1.ItemR\x05items\x12&\n" +
 	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xf9\x03\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xb1\x04\n" +
 	"\x0ePutItemRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x14\n" +
 	"\x04data\x18\x02 \x01(\fH\x00R\x04data\x12\x14\n" +
@@ -3705,7 +3800,8 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"request_id\x18\t \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\n" +
 	" \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12)\n" +
-	"\rsession_stamp\x18\v \x01(\tB\x04\xe2A\x01\x01R\fsessionStamp:\x04\x90\x8a#\x01B\a\n" +
+	"\rsession_stamp\x18\v \x01(\tB\x04\xe2A\x01\x01R\fsessionStamp\x126\n" +
+	"\x14second_factor_waiver\x18\f \x01(\tB\x04\xe2A\x01\x01R\x12secondFactorWaiver:\x04\x90\x8a#\x01B\a\n" +
 	"\x05value\"\x8f\x01\n" +
 	"\x0fPutItemResponse\x12\x12\n" +
 	"\x04etag\x18\x01 \x01(\tR\x04etag\x12;\n" +
@@ -3798,7 +3894,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"ItemUpdate\x12\x14\n" +
 	"\x04data\x18\x01 \x01(\fH\x00R\x04data\x12\x14\n" +
 	"\x04json\x18\x02 \x01(\tH\x00R\x04json:\x04\x90\x8a#\x01B\a\n" +
-	"\x05value\"\xc2\x03\n" +
+	"\x05value\"\xf4\x03\n" +
 	"\tItemWrite\x12\x1e\n" +
 	"\n" +
 	"collection\x18\x01 \x01(\tR\n" +
@@ -3815,8 +3911,9 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\vexpire_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12#\n" +
 	"\rsession_stamp\x18\v \x01(\tR\fsessionStamp\x12\x19\n" +
-	"\bis_login\x18\f \x01(\bR\aisLogin:\x04\x90\x8a#\x01B\b\n" +
-	"\x06change\"\xba\x04\n" +
+	"\bis_login\x18\f \x01(\bR\aisLogin\x120\n" +
+	"\x14second_factor_waiver\x18\r \x01(\tR\x12secondFactorWaiver:\x04\x90\x8a#\x01B\b\n" +
+	"\x06change\"\xe7\x04\n" +
 	"\x0fTransactionPart\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\n" +
@@ -3830,7 +3927,9 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x0eset_attributes\x18\a \x03(\v2/.holdfast.v1.TransactionPart.SetAttributesEntryR\rsetAttributes\x12+\n" +
 	"\x11remove_attributes\x18\b \x03(\tR\x10removeAttributes\x128\n" +
 	"\vnew_account\x18\t \x01(\v2\x17.holdfast.v1.NewAccountR\n" +
-	"newAccount\x1aX\n" +
+	"newAccount\x12+\n" +
+	"\x11lift_restrictions\x18\n" +
+	" \x03(\tR\x10liftRestrictions\x1aX\n" +
 	"\x12SetAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\"[\n" +
@@ -3841,7 +3940,7 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\aaccount\x18\x02 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\"P\n" +
 	"\x15TransactionPartResult\x12\x1b\n" +
 	"\titem_etag\x18\x01 \x01(\tR\bitemEtag\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xfd\x06\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xb0\a\n" +
 	"\x0fTransactRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x01R\x04name\x12@\n" +
 	"\n" +
@@ -3861,7 +3960,8 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\acontext\x18\v \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
 	"\tread_mask\x18\f \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12\x1c\n" +
 	"\x06parent\x18\r \x01(\tB\x04\xe2A\x01\x01R\x06parent\x128\n" +
-	"\x05parts\x18\x0e \x03(\v2\x1c.holdfast.v1.TransactionPartB\x04\xe2A\x01\x01R\x05parts\x1aX\n" +
+	"\x05parts\x18\x0e \x03(\v2\x1c.holdfast.v1.TransactionPartB\x04\xe2A\x01\x01R\x05parts\x121\n" +
+	"\x11lift_restrictions\x18\x0f \x03(\tB\x04\xe2A\x01\x01R\x10liftRestrictions\x1aX\n" +
 	"\x12SetAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
 	"\x05value\x18\x02 \x01(\v2\x16.holdfast.v1.AttributeR\x05value:\x028\x01\"\xa7\x02\n" +
@@ -3892,22 +3992,27 @@ const file_holdfast_v1_item_service_proto_rawDesc = "" +
 	"\x14SlideSessionResponse\x12;\n" +
 	"\vexpire_time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\xaf\x01\n" +
+	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\"\x91\x02\n" +
 	"\x14RotateSessionRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x1d\n" +
 	"\anew_key\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x06newKey\x12\x14\n" +
 	"\x04data\x18\x03 \x01(\fH\x00R\x04data\x12\x14\n" +
 	"\x04json\x18\x04 \x01(\tH\x00R\x04json\x12#\n" +
 	"\n" +
-	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId:\x04\x90\x8a#\x01B\a\n" +
-	"\x05value\"\xb4\x01\n" +
+	"request_id\x18\x05 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12!\n" +
+	"\tfirst_key\x18\x06 \x01(\tB\x04\xe2A\x01\x01R\bfirstKey\x12=\n" +
+	"\tread_mask\x18\a \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask:\x04\x90\x8a#\x01B\a\n" +
+	"\x05value\"\xcb\x02\n" +
 	"\x15RotateSessionResponse\x12\x1d\n" +
 	"\n" +
 	"account_id\x18\x01 \x01(\tR\taccountId\x12\x12\n" +
 	"\x04etag\x18\x02 \x01(\tR\x04etag\x12;\n" +
 	"\vexpire_time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"expireTime\x12+\n" +
-	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\"\xb8\x01\n" +
+	"\x11consistency_token\x18\x04 \x01(\fR\x10consistencyToken\x12%\n" +
+	"\x04item\x18\x05 \x01(\v2\x11.holdfast.v1.ItemR\x04item\x12>\n" +
+	"\raccount_state\x18\x06 \x01(\x0e2\x19.holdfast.v1.AccountStateR\faccountState\x12.\n" +
+	"\aaccount\x18\a \x01(\v2\x14.holdfast.v1.AccountR\aaccount\"\xb8\x01\n" +
 	"\x11EndSessionRequest\x12\x1c\n" +
 	"\x06parent\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x06parent\x12#\n" +
 	"\n" +
@@ -4101,49 +4206,53 @@ var file_holdfast_v1_item_service_proto_depIdxs = []int32{
 	52, // 64: holdfast.v1.BatchTransactResult.error:type_name -> holdfast.v1.BatchError
 	44, // 65: holdfast.v1.SlideSessionRequest.check_time:type_name -> google.protobuf.Timestamp
 	44, // 66: holdfast.v1.SlideSessionResponse.expire_time:type_name -> google.protobuf.Timestamp
-	44, // 67: holdfast.v1.RotateSessionResponse.expire_time:type_name -> google.protobuf.Timestamp
-	50, // 68: holdfast.v1.EndSessionRequest.context:type_name -> holdfast.v1.RequestContext
-	46, // 69: holdfast.v1.GetCollectionRequest.consistency:type_name -> holdfast.v1.Consistency
-	53, // 70: holdfast.v1.GetCollectionResponse.collection:type_name -> holdfast.v1.Collection
-	54, // 71: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	54, // 72: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
-	2,  // 73: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
-	4,  // 74: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
-	6,  // 75: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
-	8,  // 76: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
-	10, // 77: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
-	12, // 78: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
-	14, // 79: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
-	16, // 80: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
-	18, // 81: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
-	20, // 82: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
-	29, // 83: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
-	31, // 84: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
-	34, // 85: holdfast.v1.ItemService.SlideSession:input_type -> holdfast.v1.SlideSessionRequest
-	36, // 86: holdfast.v1.ItemService.RotateSession:input_type -> holdfast.v1.RotateSessionRequest
-	38, // 87: holdfast.v1.ItemService.EndSession:input_type -> holdfast.v1.EndSessionRequest
-	40, // 88: holdfast.v1.ItemService.GetCollection:input_type -> holdfast.v1.GetCollectionRequest
-	3,  // 89: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
-	5,  // 90: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
-	7,  // 91: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
-	9,  // 92: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
-	11, // 93: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
-	13, // 94: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
-	15, // 95: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
-	17, // 96: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
-	19, // 97: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
-	21, // 98: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
-	30, // 99: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
-	32, // 100: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
-	35, // 101: holdfast.v1.ItemService.SlideSession:output_type -> holdfast.v1.SlideSessionResponse
-	37, // 102: holdfast.v1.ItemService.RotateSession:output_type -> holdfast.v1.RotateSessionResponse
-	39, // 103: holdfast.v1.ItemService.EndSession:output_type -> holdfast.v1.EndSessionResponse
-	41, // 104: holdfast.v1.ItemService.GetCollection:output_type -> holdfast.v1.GetCollectionResponse
-	89, // [89:105] is the sub-list for method output_type
-	73, // [73:89] is the sub-list for method input_type
-	73, // [73:73] is the sub-list for extension type_name
-	73, // [73:73] is the sub-list for extension extendee
-	0,  // [0:73] is the sub-list for field type_name
+	47, // 67: holdfast.v1.RotateSessionRequest.read_mask:type_name -> google.protobuf.FieldMask
+	44, // 68: holdfast.v1.RotateSessionResponse.expire_time:type_name -> google.protobuf.Timestamp
+	0,  // 69: holdfast.v1.RotateSessionResponse.item:type_name -> holdfast.v1.Item
+	48, // 70: holdfast.v1.RotateSessionResponse.account_state:type_name -> holdfast.v1.AccountState
+	49, // 71: holdfast.v1.RotateSessionResponse.account:type_name -> holdfast.v1.Account
+	50, // 72: holdfast.v1.EndSessionRequest.context:type_name -> holdfast.v1.RequestContext
+	46, // 73: holdfast.v1.GetCollectionRequest.consistency:type_name -> holdfast.v1.Consistency
+	53, // 74: holdfast.v1.GetCollectionResponse.collection:type_name -> holdfast.v1.Collection
+	54, // 75: holdfast.v1.TransactionPart.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	54, // 76: holdfast.v1.TransactRequest.SetAttributesEntry.value:type_name -> holdfast.v1.Attribute
+	2,  // 77: holdfast.v1.ItemService.GetItem:input_type -> holdfast.v1.GetItemRequest
+	4,  // 78: holdfast.v1.ItemService.LookupItem:input_type -> holdfast.v1.LookupItemRequest
+	6,  // 79: holdfast.v1.ItemService.BatchGetItems:input_type -> holdfast.v1.BatchGetItemsRequest
+	8,  // 80: holdfast.v1.ItemService.ListItems:input_type -> holdfast.v1.ListItemsRequest
+	10, // 81: holdfast.v1.ItemService.PutItem:input_type -> holdfast.v1.PutItemRequest
+	12, // 82: holdfast.v1.ItemService.UpdateItem:input_type -> holdfast.v1.UpdateItemRequest
+	14, // 83: holdfast.v1.ItemService.DeleteItem:input_type -> holdfast.v1.DeleteItemRequest
+	16, // 84: holdfast.v1.ItemService.TakeItem:input_type -> holdfast.v1.TakeItemRequest
+	18, // 85: holdfast.v1.ItemService.IncrementItem:input_type -> holdfast.v1.IncrementItemRequest
+	20, // 86: holdfast.v1.ItemService.DeleteCollection:input_type -> holdfast.v1.DeleteCollectionRequest
+	29, // 87: holdfast.v1.ItemService.Transact:input_type -> holdfast.v1.TransactRequest
+	31, // 88: holdfast.v1.ItemService.BatchTransact:input_type -> holdfast.v1.BatchTransactRequest
+	34, // 89: holdfast.v1.ItemService.SlideSession:input_type -> holdfast.v1.SlideSessionRequest
+	36, // 90: holdfast.v1.ItemService.RotateSession:input_type -> holdfast.v1.RotateSessionRequest
+	38, // 91: holdfast.v1.ItemService.EndSession:input_type -> holdfast.v1.EndSessionRequest
+	40, // 92: holdfast.v1.ItemService.GetCollection:input_type -> holdfast.v1.GetCollectionRequest
+	3,  // 93: holdfast.v1.ItemService.GetItem:output_type -> holdfast.v1.GetItemResponse
+	5,  // 94: holdfast.v1.ItemService.LookupItem:output_type -> holdfast.v1.LookupItemResponse
+	7,  // 95: holdfast.v1.ItemService.BatchGetItems:output_type -> holdfast.v1.BatchGetItemsResponse
+	9,  // 96: holdfast.v1.ItemService.ListItems:output_type -> holdfast.v1.ListItemsResponse
+	11, // 97: holdfast.v1.ItemService.PutItem:output_type -> holdfast.v1.PutItemResponse
+	13, // 98: holdfast.v1.ItemService.UpdateItem:output_type -> holdfast.v1.UpdateItemResponse
+	15, // 99: holdfast.v1.ItemService.DeleteItem:output_type -> holdfast.v1.DeleteItemResponse
+	17, // 100: holdfast.v1.ItemService.TakeItem:output_type -> holdfast.v1.TakeItemResponse
+	19, // 101: holdfast.v1.ItemService.IncrementItem:output_type -> holdfast.v1.IncrementItemResponse
+	21, // 102: holdfast.v1.ItemService.DeleteCollection:output_type -> holdfast.v1.DeleteCollectionResponse
+	30, // 103: holdfast.v1.ItemService.Transact:output_type -> holdfast.v1.TransactResponse
+	32, // 104: holdfast.v1.ItemService.BatchTransact:output_type -> holdfast.v1.BatchTransactResponse
+	35, // 105: holdfast.v1.ItemService.SlideSession:output_type -> holdfast.v1.SlideSessionResponse
+	37, // 106: holdfast.v1.ItemService.RotateSession:output_type -> holdfast.v1.RotateSessionResponse
+	39, // 107: holdfast.v1.ItemService.EndSession:output_type -> holdfast.v1.EndSessionResponse
+	41, // 108: holdfast.v1.ItemService.GetCollection:output_type -> holdfast.v1.GetCollectionResponse
+	93, // [93:109] is the sub-list for method output_type
+	77, // [77:93] is the sub-list for method input_type
+	77, // [77:77] is the sub-list for extension type_name
+	77, // [77:77] is the sub-list for extension extendee
+	0,  // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_item_service_proto_init() }

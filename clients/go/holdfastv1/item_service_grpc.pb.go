@@ -72,7 +72,9 @@ type ItemServiceClient interface {
 	// Errors: ITEM_NOT_FOUND.
 	GetItem(ctx context.Context, in *GetItemRequest, opts ...grpc.CallOption) (*GetItemResponse, error)
 	// Finds an item by its key alone, in a collection with `unique_keys`. It also returns the state
-	// of the item's account, so that one call checks a session. Errors: ITEM_NOT_FOUND.
+	// of the item's account, so that one call checks a session. No unique key leads to a banned or
+	// deleted account, here or with the account ID `-`, except for DeleteItem. Errors:
+	// ITEM_NOT_FOUND.
 	LookupItem(ctx context.Context, in *LookupItemRequest, opts ...grpc.CallOption) (*LookupItemResponse, error)
 	// Reads up to 100 items of any accounts of one realm, all at the same moment.
 	BatchGetItems(ctx context.Context, in *BatchGetItemsRequest, opts ...grpc.CallOption) (*BatchGetItemsResponse, error)
@@ -109,7 +111,9 @@ type ItemServiceClient interface {
 	// (another write came first, so nothing is left to do).
 	SlideSession(ctx context.Context, in *SlideSessionRequest, opts ...grpc.CallOption) (*SlideSessionResponse, error)
 	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
-	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
+	// caller must be allowed to read and to write. Rotating an earlier key again ends the session,
+	// because its token may be stolen. Within ten seconds it only fails with ITEM_NOT_FOUND, because
+	// two tabs may race. Errors: ITEM_NOT_FOUND, SESSION_TOKEN_REUSED, ITEM_KEY_UNAVAILABLE,
 	// STORAGE_SHARE_USED.
 	RotateSession(ctx context.Context, in *RotateSessionRequest, opts ...grpc.CallOption) (*RotateSessionResponse, error)
 	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION.
@@ -319,7 +323,9 @@ type ItemServiceServer interface {
 	// Errors: ITEM_NOT_FOUND.
 	GetItem(context.Context, *GetItemRequest) (*GetItemResponse, error)
 	// Finds an item by its key alone, in a collection with `unique_keys`. It also returns the state
-	// of the item's account, so that one call checks a session. Errors: ITEM_NOT_FOUND.
+	// of the item's account, so that one call checks a session. No unique key leads to a banned or
+	// deleted account, here or with the account ID `-`, except for DeleteItem. Errors:
+	// ITEM_NOT_FOUND.
 	LookupItem(context.Context, *LookupItemRequest) (*LookupItemResponse, error)
 	// Reads up to 100 items of any accounts of one realm, all at the same moment.
 	BatchGetItems(context.Context, *BatchGetItemsRequest) (*BatchGetItemsResponse, error)
@@ -356,7 +362,9 @@ type ItemServiceServer interface {
 	// (another write came first, so nothing is left to do).
 	SlideSession(context.Context, *SlideSessionRequest) (*SlideSessionResponse, error)
 	// Moves a session to a new key, and restarts its idle timeout. It keeps its ID and its start. The
-	// caller must be allowed to read and to write. Errors: ITEM_NOT_FOUND, ITEM_KEY_UNAVAILABLE,
+	// caller must be allowed to read and to write. Rotating an earlier key again ends the session,
+	// because its token may be stolen. Within ten seconds it only fails with ITEM_NOT_FOUND, because
+	// two tabs may race. Errors: ITEM_NOT_FOUND, SESSION_TOKEN_REUSED, ITEM_KEY_UNAVAILABLE,
 	// STORAGE_SHARE_USED.
 	RotateSession(context.Context, *RotateSessionRequest) (*RotateSessionResponse, error)
 	// Ends one session of an account by its ID, whichever key it has by now. Errors: CONTENTION.

@@ -53,9 +53,13 @@ type AddRestrictionRequest struct {
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
 	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,8,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
 	// If set, the etag that the account must have. Errors: ETAG_MISMATCH.
-	Etag          string `protobuf:"bytes,9,opt,name=etag,proto3" json:"etag,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Etag string `protobuf:"bytes,9,opt,name=etag,proto3" json:"etag,omitempty"`
+	// The restriction may end earlier than the one with this code that the account has.
+	Shorten bool `protobuf:"varint,10,opt,name=shorten,proto3" json:"shorten,omitempty"`
+	// With an empty `case_reference`: the restriction loses the case that it has.
+	ClearCaseReference bool `protobuf:"varint,11,opt,name=clear_case_reference,json=clearCaseReference,proto3" json:"clear_case_reference,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *AddRestrictionRequest) Reset() {
@@ -160,6 +164,20 @@ func (x *AddRestrictionRequest) GetEtag() string {
 		return x.Etag
 	}
 	return ""
+}
+
+func (x *AddRestrictionRequest) GetShorten() bool {
+	if x != nil {
+		return x.Shorten
+	}
+	return false
+}
+
+func (x *AddRestrictionRequest) GetClearCaseReference() bool {
+	if x != nil {
+		return x.ClearCaseReference
+	}
+	return false
 }
 
 type isAddRestrictionRequest_End interface {
@@ -982,9 +1000,13 @@ type MergeAccountsRequest struct {
 	// Actor and reason.
 	Context *RequestContext `protobuf:"bytes,4,opt,name=context,proto3" json:"context,omitempty"`
 	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
-	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ReadMask *fieldmaskpb.FieldMask `protobuf:"bytes,5,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	// Where both accounts have an attribute, or an item in a collection that moves, the survivor's
+	// value stays. Without this, two different values fail with MERGE_CONFLICT. So do two items with
+	// the same number, because they may be balances.
+	KeepSurvivorValues bool `protobuf:"varint,6,opt,name=keep_survivor_values,json=keepSurvivorValues,proto3" json:"keep_survivor_values,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *MergeAccountsRequest) Reset() {
@@ -1050,6 +1072,13 @@ func (x *MergeAccountsRequest) GetReadMask() *fieldmaskpb.FieldMask {
 		return x.ReadMask
 	}
 	return nil
+}
+
+func (x *MergeAccountsRequest) GetKeepSurvivorValues() bool {
+	if x != nil {
+		return x.KeepSurvivorValues
+	}
+	return false
 }
 
 // Response of MergeAccounts.
@@ -1394,11 +1423,196 @@ func (x *EndSessionsResponse) GetReach() *SessionReach {
 	return nil
 }
 
+// Request of SecureAccount.
+type SecureAccountRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The account, `realms/{realm}/accounts/{account}`.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// A time before the intruder first got in. It must not be in the future. An identifier counts as
+	// gained when it is added, merged, moved, verified, respelled or enabled for logins.
+	SinceTime *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=since_time,json=sinceTime,proto3" json:"since_time,omitempty"`
+	// Identifiers that support has found to be the owner's, at most 32. The account keeps them or
+	// gets them back, verified and enabled for logins. The first of each kind becomes primary.
+	OwnerIdentifiers []*IdentifierReference `protobuf:"bytes,3,rep,name=owner_identifiers,json=ownerIdentifiers,proto3" json:"owner_identifiers,omitempty"`
+	// Collections to empty for this account, besides those with `tokens`. The caller must be allowed
+	// to write them.
+	EmptyCollections []string `protobuf:"bytes,4,rep,name=empty_collections,json=emptyCollections,proto3" json:"empty_collections,omitempty"`
+	// Collections whose items let nobody in, although they are secret or have unique keys.
+	KeepCollections []string `protobuf:"bytes,5,rep,name=keep_collections,json=keepCollections,proto3" json:"keep_collections,omitempty"`
+	// As in AddRestriction.
+	CaseReference string `protobuf:"bytes,6,opt,name=case_reference,json=caseReference,proto3" json:"case_reference,omitempty"`
+	// A UUIDv7. A retry must send the same one.
+	RequestId string `protobuf:"bytes,7,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Actor and reason. The restriction shows the actor.
+	Context *RequestContext `protobuf:"bytes,8,opt,name=context,proto3" json:"context,omitempty"`
+	// The fields of the account to return, as in GetAccountRequest. Unset: all fields.
+	ReadMask      *fieldmaskpb.FieldMask `protobuf:"bytes,9,opt,name=read_mask,json=readMask,proto3" json:"read_mask,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SecureAccountRequest) Reset() {
+	*x = SecureAccountRequest{}
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecureAccountRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecureAccountRequest) ProtoMessage() {}
+
+func (x *SecureAccountRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecureAccountRequest.ProtoReflect.Descriptor instead.
+func (*SecureAccountRequest) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_lifecycle_service_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SecureAccountRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SecureAccountRequest) GetSinceTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SinceTime
+	}
+	return nil
+}
+
+func (x *SecureAccountRequest) GetOwnerIdentifiers() []*IdentifierReference {
+	if x != nil {
+		return x.OwnerIdentifiers
+	}
+	return nil
+}
+
+func (x *SecureAccountRequest) GetEmptyCollections() []string {
+	if x != nil {
+		return x.EmptyCollections
+	}
+	return nil
+}
+
+func (x *SecureAccountRequest) GetKeepCollections() []string {
+	if x != nil {
+		return x.KeepCollections
+	}
+	return nil
+}
+
+func (x *SecureAccountRequest) GetCaseReference() string {
+	if x != nil {
+		return x.CaseReference
+	}
+	return ""
+}
+
+func (x *SecureAccountRequest) GetRequestId() string {
+	if x != nil {
+		return x.RequestId
+	}
+	return ""
+}
+
+func (x *SecureAccountRequest) GetContext() *RequestContext {
+	if x != nil {
+		return x.Context
+	}
+	return nil
+}
+
+func (x *SecureAccountRequest) GetReadMask() *fieldmaskpb.FieldMask {
+	if x != nil {
+		return x.ReadMask
+	}
+	return nil
+}
+
+// Response of SecureAccount.
+type SecureAccountResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The current account. After a retry it may be newer than the revision that this request created.
+	Account *Account `protobuf:"bytes,1,opt,name=account,proto3" json:"account,omitempty"`
+	// The revision that this request created.
+	Revision uint64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Pass it in the `Consistency.at_least_token` of a later read to see this change.
+	ConsistencyToken []byte `protobuf:"bytes,3,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *SecureAccountResponse) Reset() {
+	*x = SecureAccountResponse{}
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SecureAccountResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SecureAccountResponse) ProtoMessage() {}
+
+func (x *SecureAccountResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_holdfast_v1_lifecycle_service_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SecureAccountResponse.ProtoReflect.Descriptor instead.
+func (*SecureAccountResponse) Descriptor() ([]byte, []int) {
+	return file_holdfast_v1_lifecycle_service_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SecureAccountResponse) GetAccount() *Account {
+	if x != nil {
+		return x.Account
+	}
+	return nil
+}
+
+func (x *SecureAccountResponse) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *SecureAccountResponse) GetConsistencyToken() []byte {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return nil
+}
+
 var File_holdfast_v1_lifecycle_service_proto protoreflect.FileDescriptor
 
 const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\n" +
-	"#holdfast/v1/lifecycle_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a\x18holdfast/v1/common.proto\x1a$holdfast/v1/credential_service.proto\x1a\x1eholdfast/v1/method_rules.proto\"\xb2\x03\n" +
+	"#holdfast/v1/lifecycle_service.proto\x12\vholdfast.v1\x1a\x1fgoogle/api/field_behavior.proto\x1a\x1egoogle/protobuf/duration.proto\x1a google/protobuf/field_mask.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x19holdfast/v1/account.proto\x1a\x18holdfast/v1/common.proto\x1a$holdfast/v1/credential_service.proto\x1a\x1eholdfast/v1/method_rules.proto\"\x8a\x04\n" +
 	"\x15AddRestrictionRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12\x18\n" +
 	"\x04code\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\x04code\x12=\n" +
@@ -1410,7 +1624,10 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"request_id\x18\x06 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\a \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
 	"\tread_mask\x18\b \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x12\x18\n" +
-	"\x04etag\x18\t \x01(\tB\x04\xe2A\x01\x01R\x04etagB\x05\n" +
+	"\x04etag\x18\t \x01(\tB\x04\xe2A\x01\x01R\x04etag\x12\x1e\n" +
+	"\ashorten\x18\n" +
+	" \x01(\bB\x04\xe2A\x01\x01R\ashorten\x126\n" +
+	"\x14clear_case_reference\x18\v \x01(\bB\x04\xe2A\x01\x01R\x12clearCaseReferenceB\x05\n" +
 	"\x03end\"\x91\x01\n" +
 	"\x16AddRestrictionResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
@@ -1468,14 +1685,15 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\x14PurgeAccountResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
-	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xfe\x01\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken\"\xb6\x02\n" +
 	"\x14MergeAccountsRequest\x12\x18\n" +
 	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12+\n" +
 	"\x0emerged_account\x18\x02 \x01(\tB\x04\xe2A\x01\x02R\rmergedAccount\x12#\n" +
 	"\n" +
 	"request_id\x18\x03 \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
 	"\acontext\x18\x04 \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
-	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\x90\x01\n" +
+	"\tread_mask\x18\x05 \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\x126\n" +
+	"\x14keep_survivor_values\x18\x06 \x01(\bB\x04\xe2A\x01\x01R\x12keepSurvivorValues\"\x90\x01\n" +
 	"\x15MergeAccountsResponse\x12.\n" +
 	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
@@ -1499,7 +1717,24 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\x13EndSessionsResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12+\n" +
 	"\x11consistency_token\x18\x02 \x01(\fR\x10consistencyToken\x12/\n" +
-	"\x05reach\x18\x03 \x01(\v2\x19.holdfast.v1.SessionReachR\x05reach2\x98\t\n" +
+	"\x05reach\x18\x03 \x01(\v2\x19.holdfast.v1.SessionReachR\x05reach\"\xf8\x03\n" +
+	"\x14SecureAccountRequest\x12\x18\n" +
+	"\x04name\x18\x01 \x01(\tB\x04\xe2A\x01\x02R\x04name\x12?\n" +
+	"\n" +
+	"since_time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampB\x04\xe2A\x01\x02R\tsinceTime\x12S\n" +
+	"\x11owner_identifiers\x18\x03 \x03(\v2 .holdfast.v1.IdentifierReferenceB\x04\xe2A\x01\x01R\x10ownerIdentifiers\x121\n" +
+	"\x11empty_collections\x18\x04 \x03(\tB\x04\xe2A\x01\x01R\x10emptyCollections\x12/\n" +
+	"\x10keep_collections\x18\x05 \x03(\tB\x04\xe2A\x01\x01R\x0fkeepCollections\x12+\n" +
+	"\x0ecase_reference\x18\x06 \x01(\tB\x04\xe2A\x01\x01R\rcaseReference\x12#\n" +
+	"\n" +
+	"request_id\x18\a \x01(\tB\x04\xe2A\x01\x02R\trequestId\x12;\n" +
+	"\acontext\x18\b \x01(\v2\x1b.holdfast.v1.RequestContextB\x04\xe2A\x01\x01R\acontext\x12=\n" +
+	"\tread_mask\x18\t \x01(\v2\x1a.google.protobuf.FieldMaskB\x04\xe2A\x01\x01R\breadMask\"\x90\x01\n" +
+	"\x15SecureAccountResponse\x12.\n" +
+	"\aaccount\x18\x01 \x01(\v2\x14.holdfast.v1.AccountR\aaccount\x12\x1a\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
+	"\x11consistency_token\x18\x03 \x01(\fR\x10consistencyToken2\x92\n" +
+	"\n" +
 	"\x10LifecycleService\x12\x8a\x01\n" +
 	"\x0eAddRestriction\x12\".holdfast.v1.AddRestrictionRequest\x1a#.holdfast.v1.AddRestrictionResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12\x93\x01\n" +
@@ -1513,7 +1748,9 @@ const file_holdfast_v1_lifecycle_service_proto_rawDesc = "" +
 	"\fPurgeAccount\x12 .holdfast.v1.PurgeAccountRequest\x1a!.holdfast.v1.PurgeAccountResponse\"\x1a\x92\x8a#\x16\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\boperator8\x03\x12\x7f\n" +
 	"\vEndSessions\x12\x1f.holdfast.v1.EndSessionsRequest\x1a .holdfast.v1.EndSessionsResponse\"-\x92\x8a#)\b\x02\x10\x01\x18\x03 \n" +
-	"(<2\asupport2\vapplication2\x05login8\x03\x12\x87\x01\n" +
+	"(<2\asupport2\vapplication2\x05login8\x03\x12x\n" +
+	"\rSecureAccount\x12!.holdfast.v1.SecureAccountRequest\x1a\".holdfast.v1.SecureAccountResponse\" \x92\x8a#\x1c\b\x02\x10\x01\x18\x03 \n" +
+	"(<2\asupport2\x05login8\x03\x12\x87\x01\n" +
 	"\rMergeAccounts\x12!.holdfast.v1.MergeAccountsRequest\x1a\".holdfast.v1.MergeAccountsResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
 	"(<2\asupport2\vapplication2\x05login8\x01@\x01\x12{\n" +
 	"\tUndoMerge\x12\x1d.holdfast.v1.UndoMergeRequest\x1a\x1e.holdfast.v1.UndoMergeResponse\"/\x92\x8a#+\b\x02\x10\x01\x18\x03 \n" +
@@ -1532,7 +1769,7 @@ func file_holdfast_v1_lifecycle_service_proto_rawDescGZIP() []byte {
 	return file_holdfast_v1_lifecycle_service_proto_rawDescData
 }
 
-var file_holdfast_v1_lifecycle_service_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
+var file_holdfast_v1_lifecycle_service_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
 var file_holdfast_v1_lifecycle_service_proto_goTypes = []any{
 	(*AddRestrictionRequest)(nil),     // 0: holdfast.v1.AddRestrictionRequest
 	(*AddRestrictionResponse)(nil),    // 1: holdfast.v1.AddRestrictionResponse
@@ -1552,68 +1789,78 @@ var file_holdfast_v1_lifecycle_service_proto_goTypes = []any{
 	(*UndoMergeResponse)(nil),         // 15: holdfast.v1.UndoMergeResponse
 	(*EndSessionsRequest)(nil),        // 16: holdfast.v1.EndSessionsRequest
 	(*EndSessionsResponse)(nil),       // 17: holdfast.v1.EndSessionsResponse
-	(*timestamppb.Timestamp)(nil),     // 18: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),       // 19: google.protobuf.Duration
-	(*RequestContext)(nil),            // 20: holdfast.v1.RequestContext
-	(*fieldmaskpb.FieldMask)(nil),     // 21: google.protobuf.FieldMask
-	(*Account)(nil),                   // 22: holdfast.v1.Account
-	(*Consistency)(nil),               // 23: holdfast.v1.Consistency
-	(*KeptSession)(nil),               // 24: holdfast.v1.KeptSession
-	(*SessionReach)(nil),              // 25: holdfast.v1.SessionReach
+	(*SecureAccountRequest)(nil),      // 18: holdfast.v1.SecureAccountRequest
+	(*SecureAccountResponse)(nil),     // 19: holdfast.v1.SecureAccountResponse
+	(*timestamppb.Timestamp)(nil),     // 20: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 21: google.protobuf.Duration
+	(*RequestContext)(nil),            // 22: holdfast.v1.RequestContext
+	(*fieldmaskpb.FieldMask)(nil),     // 23: google.protobuf.FieldMask
+	(*Account)(nil),                   // 24: holdfast.v1.Account
+	(*Consistency)(nil),               // 25: holdfast.v1.Consistency
+	(*KeptSession)(nil),               // 26: holdfast.v1.KeptSession
+	(*SessionReach)(nil),              // 27: holdfast.v1.SessionReach
+	(*IdentifierReference)(nil),       // 28: holdfast.v1.IdentifierReference
 }
 var file_holdfast_v1_lifecycle_service_proto_depIdxs = []int32{
-	18, // 0: holdfast.v1.AddRestrictionRequest.expire_time:type_name -> google.protobuf.Timestamp
-	19, // 1: holdfast.v1.AddRestrictionRequest.duration:type_name -> google.protobuf.Duration
-	20, // 2: holdfast.v1.AddRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 3: holdfast.v1.AddRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 4: holdfast.v1.AddRestrictionResponse.account:type_name -> holdfast.v1.Account
-	20, // 5: holdfast.v1.RemoveRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 6: holdfast.v1.RemoveRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 7: holdfast.v1.RemoveRestrictionResponse.account:type_name -> holdfast.v1.Account
-	20, // 8: holdfast.v1.PlaceLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 9: holdfast.v1.PlaceLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 10: holdfast.v1.PlaceLegalHoldResponse.account:type_name -> holdfast.v1.Account
-	20, // 11: holdfast.v1.GetHeldAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	23, // 12: holdfast.v1.GetHeldAccountRequest.consistency:type_name -> holdfast.v1.Consistency
-	22, // 13: holdfast.v1.GetHeldAccountResponse.account:type_name -> holdfast.v1.Account
-	20, // 14: holdfast.v1.LiftLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 15: holdfast.v1.LiftLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 16: holdfast.v1.LiftLegalHoldResponse.account:type_name -> holdfast.v1.Account
-	20, // 17: holdfast.v1.PurgeAccountRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 18: holdfast.v1.PurgeAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 19: holdfast.v1.PurgeAccountResponse.account:type_name -> holdfast.v1.Account
-	20, // 20: holdfast.v1.MergeAccountsRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 21: holdfast.v1.MergeAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 22: holdfast.v1.MergeAccountsResponse.account:type_name -> holdfast.v1.Account
-	20, // 23: holdfast.v1.UndoMergeRequest.context:type_name -> holdfast.v1.RequestContext
-	21, // 24: holdfast.v1.UndoMergeRequest.read_mask:type_name -> google.protobuf.FieldMask
-	22, // 25: holdfast.v1.UndoMergeResponse.account:type_name -> holdfast.v1.Account
-	20, // 26: holdfast.v1.EndSessionsRequest.context:type_name -> holdfast.v1.RequestContext
-	24, // 27: holdfast.v1.EndSessionsRequest.kept_session:type_name -> holdfast.v1.KeptSession
-	25, // 28: holdfast.v1.EndSessionsResponse.reach:type_name -> holdfast.v1.SessionReach
-	0,  // 29: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
-	2,  // 30: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
-	4,  // 31: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
-	6,  // 32: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
-	8,  // 33: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
-	10, // 34: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
-	16, // 35: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
-	12, // 36: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
-	14, // 37: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
-	1,  // 38: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
-	3,  // 39: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
-	5,  // 40: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
-	7,  // 41: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
-	9,  // 42: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
-	11, // 43: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
-	17, // 44: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
-	13, // 45: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
-	15, // 46: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
-	38, // [38:47] is the sub-list for method output_type
-	29, // [29:38] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	20, // 0: holdfast.v1.AddRestrictionRequest.expire_time:type_name -> google.protobuf.Timestamp
+	21, // 1: holdfast.v1.AddRestrictionRequest.duration:type_name -> google.protobuf.Duration
+	22, // 2: holdfast.v1.AddRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 3: holdfast.v1.AddRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 4: holdfast.v1.AddRestrictionResponse.account:type_name -> holdfast.v1.Account
+	22, // 5: holdfast.v1.RemoveRestrictionRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 6: holdfast.v1.RemoveRestrictionRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 7: holdfast.v1.RemoveRestrictionResponse.account:type_name -> holdfast.v1.Account
+	22, // 8: holdfast.v1.PlaceLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 9: holdfast.v1.PlaceLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 10: holdfast.v1.PlaceLegalHoldResponse.account:type_name -> holdfast.v1.Account
+	22, // 11: holdfast.v1.GetHeldAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	25, // 12: holdfast.v1.GetHeldAccountRequest.consistency:type_name -> holdfast.v1.Consistency
+	24, // 13: holdfast.v1.GetHeldAccountResponse.account:type_name -> holdfast.v1.Account
+	22, // 14: holdfast.v1.LiftLegalHoldRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 15: holdfast.v1.LiftLegalHoldRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 16: holdfast.v1.LiftLegalHoldResponse.account:type_name -> holdfast.v1.Account
+	22, // 17: holdfast.v1.PurgeAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 18: holdfast.v1.PurgeAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 19: holdfast.v1.PurgeAccountResponse.account:type_name -> holdfast.v1.Account
+	22, // 20: holdfast.v1.MergeAccountsRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 21: holdfast.v1.MergeAccountsRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 22: holdfast.v1.MergeAccountsResponse.account:type_name -> holdfast.v1.Account
+	22, // 23: holdfast.v1.UndoMergeRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 24: holdfast.v1.UndoMergeRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 25: holdfast.v1.UndoMergeResponse.account:type_name -> holdfast.v1.Account
+	22, // 26: holdfast.v1.EndSessionsRequest.context:type_name -> holdfast.v1.RequestContext
+	26, // 27: holdfast.v1.EndSessionsRequest.kept_session:type_name -> holdfast.v1.KeptSession
+	27, // 28: holdfast.v1.EndSessionsResponse.reach:type_name -> holdfast.v1.SessionReach
+	20, // 29: holdfast.v1.SecureAccountRequest.since_time:type_name -> google.protobuf.Timestamp
+	28, // 30: holdfast.v1.SecureAccountRequest.owner_identifiers:type_name -> holdfast.v1.IdentifierReference
+	22, // 31: holdfast.v1.SecureAccountRequest.context:type_name -> holdfast.v1.RequestContext
+	23, // 32: holdfast.v1.SecureAccountRequest.read_mask:type_name -> google.protobuf.FieldMask
+	24, // 33: holdfast.v1.SecureAccountResponse.account:type_name -> holdfast.v1.Account
+	0,  // 34: holdfast.v1.LifecycleService.AddRestriction:input_type -> holdfast.v1.AddRestrictionRequest
+	2,  // 35: holdfast.v1.LifecycleService.RemoveRestriction:input_type -> holdfast.v1.RemoveRestrictionRequest
+	4,  // 36: holdfast.v1.LifecycleService.PlaceLegalHold:input_type -> holdfast.v1.PlaceLegalHoldRequest
+	6,  // 37: holdfast.v1.LifecycleService.GetHeldAccount:input_type -> holdfast.v1.GetHeldAccountRequest
+	8,  // 38: holdfast.v1.LifecycleService.LiftLegalHold:input_type -> holdfast.v1.LiftLegalHoldRequest
+	10, // 39: holdfast.v1.LifecycleService.PurgeAccount:input_type -> holdfast.v1.PurgeAccountRequest
+	16, // 40: holdfast.v1.LifecycleService.EndSessions:input_type -> holdfast.v1.EndSessionsRequest
+	18, // 41: holdfast.v1.LifecycleService.SecureAccount:input_type -> holdfast.v1.SecureAccountRequest
+	12, // 42: holdfast.v1.LifecycleService.MergeAccounts:input_type -> holdfast.v1.MergeAccountsRequest
+	14, // 43: holdfast.v1.LifecycleService.UndoMerge:input_type -> holdfast.v1.UndoMergeRequest
+	1,  // 44: holdfast.v1.LifecycleService.AddRestriction:output_type -> holdfast.v1.AddRestrictionResponse
+	3,  // 45: holdfast.v1.LifecycleService.RemoveRestriction:output_type -> holdfast.v1.RemoveRestrictionResponse
+	5,  // 46: holdfast.v1.LifecycleService.PlaceLegalHold:output_type -> holdfast.v1.PlaceLegalHoldResponse
+	7,  // 47: holdfast.v1.LifecycleService.GetHeldAccount:output_type -> holdfast.v1.GetHeldAccountResponse
+	9,  // 48: holdfast.v1.LifecycleService.LiftLegalHold:output_type -> holdfast.v1.LiftLegalHoldResponse
+	11, // 49: holdfast.v1.LifecycleService.PurgeAccount:output_type -> holdfast.v1.PurgeAccountResponse
+	17, // 50: holdfast.v1.LifecycleService.EndSessions:output_type -> holdfast.v1.EndSessionsResponse
+	19, // 51: holdfast.v1.LifecycleService.SecureAccount:output_type -> holdfast.v1.SecureAccountResponse
+	13, // 52: holdfast.v1.LifecycleService.MergeAccounts:output_type -> holdfast.v1.MergeAccountsResponse
+	15, // 53: holdfast.v1.LifecycleService.UndoMerge:output_type -> holdfast.v1.UndoMergeResponse
+	44, // [44:54] is the sub-list for method output_type
+	34, // [34:44] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_lifecycle_service_proto_init() }
@@ -1635,7 +1882,7 @@ func file_holdfast_v1_lifecycle_service_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_holdfast_v1_lifecycle_service_proto_rawDesc), len(file_holdfast_v1_lifecycle_service_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   18,
+			NumMessages:   20,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -29,6 +29,7 @@ const (
 	LifecycleService_LiftLegalHold_FullMethodName     = "/holdfast.v1.LifecycleService/LiftLegalHold"
 	LifecycleService_PurgeAccount_FullMethodName      = "/holdfast.v1.LifecycleService/PurgeAccount"
 	LifecycleService_EndSessions_FullMethodName       = "/holdfast.v1.LifecycleService/EndSessions"
+	LifecycleService_SecureAccount_FullMethodName     = "/holdfast.v1.LifecycleService/SecureAccount"
 	LifecycleService_MergeAccounts_FullMethodName     = "/holdfast.v1.LifecycleService/MergeAccounts"
 	LifecycleService_UndoMerge_FullMethodName         = "/holdfast.v1.LifecycleService/UndoMerge"
 )
@@ -40,12 +41,13 @@ const (
 // Restricts, keeps, erases and merges accounts. Served on the client port of every node.
 type LifecycleServiceClient interface {
 	// Adds one restriction to an account, which suspends it. If the account already has a restriction
-	// with this code, that restriction gets the new end, case and actor, and keeps its `create_time`.
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, unless
-	// `etag` is set), LIMIT_EXCEEDED.
+	// with this code, that restriction gets the new end, and any new case and actor. It also works
+	// while a deletion is pending, and the account then comes back restricted. Errors:
+	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge), RESTRICTION_WEAKENED,
+	// LIMIT_EXCEEDED.
 	AddRestriction(ctx context.Context, in *AddRestrictionRequest, opts ...grpc.CallOption) (*AddRestrictionResponse, error)
-	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND.
+	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a
+	// merge), RESTRICTION_NOT_FOUND.
 	RemoveRestriction(ctx context.Context, in *RemoveRestrictionRequest, opts ...grpc.CallOption) (*RemoveRestrictionResponse, error)
 	// Keeps an account from being purged until the hold is lifted, also if its deletion is pending.
 	// An account can be held for at most 32 cases. A second hold for the same case replaces the
@@ -65,9 +67,22 @@ type LifecycleServiceClient interface {
 	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD.
 	PurgeAccount(ctx context.Context, in *PurgeAccountRequest, opts ...grpc.CallOption) (*PurgeAccountResponse, error)
 	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
-	// stamp. The change is of the kind UPDATED, with the field `sessions`. It also works in a
-	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge).
+	// stamp. Its codes end too, other than VERIFY. The change is of the kind UPDATED, with the field
+	// `sessions`. It also works in a mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
+	// STATE_FORBIDS (after a merge).
 	EndSessions(ctx context.Context, in *EndSessionsRequest, opts ...grpc.CallOption) (*EndSessionsResponse, error)
+	// Takes an account back from an intruder, as one change:
+	//
+	// - It adds the restriction `takeover`, during which no code works. It lifts a lockout, and stops
+	//   a pending deletion.
+	// - It ends all sessions and codes, revokes all credentials, and empties collections of tokens.
+	// - It removes the identifiers that the account has gained since `since_time`, and gives back
+	//   `owner_identifiers`.
+	//
+	// Remove the restriction once the owner controls the mailbox. Errors: ACCOUNT_NOT_FOUND,
+	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge: undo it first), IDENTIFIER_UNAVAILABLE,
+	// COLLECTION_UNDECIDED, ITEMS_MOVING.
+	SecureAccount(ctx context.Context, in *SecureAccountRequest, opts ...grpc.CallOption) (*SecureAccountResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
 	// - all identifiers of the other account; its own primary ones stay primary;
@@ -81,7 +96,7 @@ type LifecycleServiceClient interface {
 	// during the realm's `deletion_grace`. After that time, whatever has not moved is deleted, unless
 	// a legal hold on the survivor delays it. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
 	// STATE_FORBIDS (about the survivor), MERGE_FORBIDDEN (about the other account), LIMIT_EXCEEDED,
-	// ROLE_MISSING (credentials would move, and the caller lacks `login`).
+	// MERGE_CONFLICT, ROLE_MISSING (credentials would move, and the caller lacks `login`).
 	MergeAccounts(ctx context.Context, in *MergeAccountsRequest, opts ...grpc.CallOption) (*MergeAccountsResponse, error)
 	// Separates a merged account from the survivor. Whatever moved goes back as it is now, unless the
 	// survivor has lost it since. What the survivor has gained since stays there. Its legal holds
@@ -168,6 +183,16 @@ func (c *lifecycleServiceClient) EndSessions(ctx context.Context, in *EndSession
 	return out, nil
 }
 
+func (c *lifecycleServiceClient) SecureAccount(ctx context.Context, in *SecureAccountRequest, opts ...grpc.CallOption) (*SecureAccountResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SecureAccountResponse)
+	err := c.cc.Invoke(ctx, LifecycleService_SecureAccount_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *lifecycleServiceClient) MergeAccounts(ctx context.Context, in *MergeAccountsRequest, opts ...grpc.CallOption) (*MergeAccountsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(MergeAccountsResponse)
@@ -195,12 +220,13 @@ func (c *lifecycleServiceClient) UndoMerge(ctx context.Context, in *UndoMergeReq
 // Restricts, keeps, erases and merges accounts. Served on the client port of every node.
 type LifecycleServiceServer interface {
 	// Adds one restriction to an account, which suspends it. If the account already has a restriction
-	// with this code, that restriction gets the new end, case and actor, and keeps its `create_time`.
-	// Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while deletion is pending, unless
-	// `etag` is set), LIMIT_EXCEEDED.
+	// with this code, that restriction gets the new end, and any new case and actor. It also works
+	// while a deletion is pending, and the account then comes back restricted. Errors:
+	// ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge), RESTRICTION_WEAKENED,
+	// LIMIT_EXCEEDED.
 	AddRestriction(context.Context, *AddRestrictionRequest) (*AddRestrictionResponse, error)
-	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (while
-	// deletion is pending, unless `etag` is set), RESTRICTION_NOT_FOUND.
+	// Removes one restriction. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a
+	// merge), RESTRICTION_NOT_FOUND.
 	RemoveRestriction(context.Context, *RemoveRestrictionRequest) (*RemoveRestrictionResponse, error)
 	// Keeps an account from being purged until the hold is lifted, also if its deletion is pending.
 	// An account can be held for at most 32 cases. A second hold for the same case replaces the
@@ -220,9 +246,22 @@ type LifecycleServiceServer interface {
 	// account. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, ETAG_MISMATCH, LEGAL_HOLD.
 	PurgeAccount(context.Context, *PurgeAccountRequest) (*PurgeAccountResponse, error)
 	// Ends all sessions of an account, in every collection with `sessions`, and changes its session
-	// stamp. The change is of the kind UPDATED, with the field `sessions`. It also works in a
-	// mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED, STATE_FORBIDS (after a merge).
+	// stamp. Its codes end too, other than VERIFY. The change is of the kind UPDATED, with the field
+	// `sessions`. It also works in a mirrored realm. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
+	// STATE_FORBIDS (after a merge).
 	EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error)
+	// Takes an account back from an intruder, as one change:
+	//
+	// - It adds the restriction `takeover`, during which no code works. It lifts a lockout, and stops
+	//   a pending deletion.
+	// - It ends all sessions and codes, revokes all credentials, and empties collections of tokens.
+	// - It removes the identifiers that the account has gained since `since_time`, and gives back
+	//   `owner_identifiers`.
+	//
+	// Remove the restriction once the owner controls the mailbox. Errors: ACCOUNT_NOT_FOUND,
+	// ACCOUNT_PURGED, STATE_FORBIDS (after a merge: undo it first), IDENTIFIER_UNAVAILABLE,
+	// COLLECTION_UNDECIDED, ITEMS_MOVING.
+	SecureAccount(context.Context, *SecureAccountRequest) (*SecureAccountResponse, error)
 	// Merges another account into this one, the survivor. The survivor gets
 	//
 	// - all identifiers of the other account; its own primary ones stay primary;
@@ -236,7 +275,7 @@ type LifecycleServiceServer interface {
 	// during the realm's `deletion_grace`. After that time, whatever has not moved is deleted, unless
 	// a legal hold on the survivor delays it. Errors: ACCOUNT_NOT_FOUND, ACCOUNT_PURGED,
 	// STATE_FORBIDS (about the survivor), MERGE_FORBIDDEN (about the other account), LIMIT_EXCEEDED,
-	// ROLE_MISSING (credentials would move, and the caller lacks `login`).
+	// MERGE_CONFLICT, ROLE_MISSING (credentials would move, and the caller lacks `login`).
 	MergeAccounts(context.Context, *MergeAccountsRequest) (*MergeAccountsResponse, error)
 	// Separates a merged account from the survivor. Whatever moved goes back as it is now, unless the
 	// survivor has lost it since. What the survivor has gained since stays there. Its legal holds
@@ -273,6 +312,9 @@ func (UnimplementedLifecycleServiceServer) PurgeAccount(context.Context, *PurgeA
 }
 func (UnimplementedLifecycleServiceServer) EndSessions(context.Context, *EndSessionsRequest) (*EndSessionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method EndSessions not implemented")
+}
+func (UnimplementedLifecycleServiceServer) SecureAccount(context.Context, *SecureAccountRequest) (*SecureAccountResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SecureAccount not implemented")
 }
 func (UnimplementedLifecycleServiceServer) MergeAccounts(context.Context, *MergeAccountsRequest) (*MergeAccountsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method MergeAccounts not implemented")
@@ -427,6 +469,24 @@ func _LifecycleService_EndSessions_Handler(srv interface{}, ctx context.Context,
 	return interceptor(ctx, in, info, handler)
 }
 
+func _LifecycleService_SecureAccount_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SecureAccountRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LifecycleServiceServer).SecureAccount(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: LifecycleService_SecureAccount_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LifecycleServiceServer).SecureAccount(ctx, req.(*SecureAccountRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _LifecycleService_MergeAccounts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(MergeAccountsRequest)
 	if err := dec(in); err != nil {
@@ -497,6 +557,10 @@ var LifecycleService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "EndSessions",
 			Handler:    _LifecycleService_EndSessions_Handler,
+		},
+		{
+			MethodName: "SecureAccount",
+			Handler:    _LifecycleService_SecureAccount_Handler,
 		},
 		{
 			MethodName: "MergeAccounts",

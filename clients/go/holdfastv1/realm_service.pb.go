@@ -503,8 +503,8 @@ type RealmConfig struct {
 	// changes.
 	ChangeLogBytesMax uint64 `protobuf:"varint,9,opt,name=change_log_bytes_max,json=changeLogBytesMax,proto3" json:"change_log_bytes_max,omitempty"`
 	// Whether an account that has verified an identifier takes it from an account that has not.
-	// Default false: an identifier belongs to the first account that names it. The account that loses
-	// it has a change of the kind IDENTIFIER_DISPLACED.
+	// Default true. Without it, anyone can block a sign-up by naming the address first. The account
+	// that loses it has a change of the kind IDENTIFIER_DISPLACED.
 	DisplaceUnverified bool `protobuf:"varint,10,opt,name=displace_unverified,json=displaceUnverified,proto3" json:"displace_unverified,omitempty"`
 	// The fields by which SearchAccounts can find accounts, at most 32: `email`, `phone`, `username`,
 	// `display_name`, `create_time`, `update_time`, `attributes.NAME` and `labels.NAME`. Default:
@@ -543,8 +543,20 @@ type RealmConfig struct {
 	// EXTERNAL identifier of this issuer. So imported user names still log in although Holdfast's
 	// rules refuse them. At most 255 bytes. Empty, the default: it does not.
 	UsernameIssuer string `protobuf:"bytes,21,opt,name=username_issuer,json=usernameIssuer,proto3" json:"username_issuer,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// After this many failed second factors, the account gets the restriction `login_failures`. Each
+	// further one renews it, until a second factor is right. Default 10. 0: never.
+	SecondFactorFailuresMax uint32 `protobuf:"varint,22,opt,name=second_factor_failures_max,json=secondFactorFailuresMax,proto3" json:"second_factor_failures_max,omitempty"`
+	// Whether logins and failed logins are recorded as login events, for
+	// `WatchAccountsRequest.include_logins`. See also `Collection.session_events`. Default false.
+	LoginEvents bool `protobuf:"varint,23,opt,name=login_events,json=loginEvents,proto3" json:"login_events,omitempty"`
+	// How long login events are kept. 1 hour to 3,650 days; default 7 days. All realms share one log,
+	// which follows the largest limits among the realms that record such events.
+	LoginEventRetention *durationpb.Duration `protobuf:"bytes,24,opt,name=login_event_retention,json=loginEventRetention,proto3" json:"login_event_retention,omitempty"`
+	// Approximate largest size of the login events kept, in bytes. 1,048,576 (1 MiB) or more; default
+	// 536,870,912 (512 MiB).
+	LoginEventBytesMax uint64 `protobuf:"varint,25,opt,name=login_event_bytes_max,json=loginEventBytesMax,proto3" json:"login_event_bytes_max,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *RealmConfig) Reset() {
@@ -724,6 +736,34 @@ func (x *RealmConfig) GetUsernameIssuer() string {
 	return ""
 }
 
+func (x *RealmConfig) GetSecondFactorFailuresMax() uint32 {
+	if x != nil {
+		return x.SecondFactorFailuresMax
+	}
+	return 0
+}
+
+func (x *RealmConfig) GetLoginEvents() bool {
+	if x != nil {
+		return x.LoginEvents
+	}
+	return false
+}
+
+func (x *RealmConfig) GetLoginEventRetention() *durationpb.Duration {
+	if x != nil {
+		return x.LoginEventRetention
+	}
+	return nil
+}
+
+func (x *RealmConfig) GetLoginEventBytesMax() uint64 {
+	if x != nil {
+		return x.LoginEventBytesMax
+	}
+	return 0
+}
+
 // A use of personal data to which a person can consent.
 type Purpose struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -854,7 +894,8 @@ type Collection struct {
 	// The roles that may read it, besides operators. Empty: APPLICATION and LOGIN.
 	ReadRoles []Role `protobuf:"varint,1,rep,packed,name=read_roles,json=readRoles,proto3,enum=holdfast.v1.Role" json:"read_roles,omitempty"`
 	// The roles that may write it, besides operators: SUPPORT, APPLICATION or LOGIN. Empty: the last
-	// two.
+	// two, but with `sessions`, APPLICATION may then only end them.
+	// Responses leave that default empty.
 	WriteRoles []Role `protobuf:"varint,2,rep,packed,name=write_roles,json=writeRoles,proto3,enum=holdfast.v1.Role" json:"write_roles,omitempty"`
 	// If there are any, only these callers and operators may use it. At most 32.
 	Callers []string `protobuf:"bytes,3,rep,name=callers,proto3" json:"callers,omitempty"`
@@ -871,7 +912,7 @@ type Collection struct {
 	OnMerge OnMerge `protobuf:"varint,8,opt,name=on_merge,json=onMerge,proto3,enum=holdfast.v1.OnMerge" json:"on_merge,omitempty"`
 	// Whether its keys or values may let someone into the account. The export for a person leaves
 	// them out then. Unset: as it was. If it was never set, a collection is secret if it has
-	// `callers`, or if only LOGIN may read it.
+	// `unique_keys` or `callers`, or if only LOGIN may read it.
 	Secret *bool `protobuf:"varint,9,opt,name=secret,proto3,oneof" json:"secret,omitempty"`
 	// Whether a key belongs to at most one account of the realm, and leads to its item (LookupItem).
 	// This is chosen when the collection is declared, and cannot change. Unset: as it was, or false.
@@ -891,12 +932,20 @@ type Collection struct {
 	NoPersonalData bool `protobuf:"varint,13,opt,name=no_personal_data,json=noPersonalData,proto3" json:"no_personal_data,omitempty"`
 	// Whether its items are sessions, which the store ends. This is chosen when the collection is
 	// declared, and cannot change. Unset: as it was, or false. Sessions need `default_ttl`, and
-	// cannot have `feed`. They have unique keys, are secret, and a merge deletes them.
+	// cannot have `feed`. They have unique keys, are secret, and a merge deletes them. They end when
+	// the collection is dropped.
 	Sessions *bool `protobuf:"varint,14,opt,name=sessions,proto3,oneof" json:"sessions,omitempty"`
-	// Only with `sessions` and an `items_max` of at most 32: a login at the limit ends the oldest
-	// session, and is not refused. The limit then counts logins and other sessions apart. Unset: as
-	// it was, or false.
-	EvictOldest   *bool `protobuf:"varint,15,opt,name=evict_oldest,json=evictOldest,proto3,oneof" json:"evict_oldest,omitempty"`
+	// Only with `sessions` and an `items_max` of at most 32: a login at the limit ends the least
+	// recently used session, and is not refused. The limit then counts logins and other sessions
+	// apart. Unset: as it was, or false.
+	EvictOldest *bool `protobuf:"varint,15,opt,name=evict_oldest,json=evictOldest,proto3,oneof" json:"evict_oldest,omitempty"`
+	// Whether its items let someone into their account, as API tokens do. SecureAccount empties such
+	// a collection. Unset: as it was. If it was never set, and the collection is secret or has unique
+	// keys, SecureAccount asks.
+	Tokens *bool `protobuf:"varint,16,opt,name=tokens,proto3,oneof" json:"tokens,omitempty"`
+	// Whether the end of a session is recorded as a login event, for
+	// `WatchAccountsRequest.include_logins`. Only with `sessions`. Unset: as before, initially false.
+	SessionEvents *bool `protobuf:"varint,17,opt,name=session_events,json=sessionEvents,proto3,oneof" json:"session_events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1032,6 +1081,20 @@ func (x *Collection) GetSessions() bool {
 func (x *Collection) GetEvictOldest() bool {
 	if x != nil && x.EvictOldest != nil {
 		return *x.EvictOldest
+	}
+	return false
+}
+
+func (x *Collection) GetTokens() bool {
+	if x != nil && x.Tokens != nil {
+		return *x.Tokens
+	}
+	return false
+}
+
+func (x *Collection) GetSessionEvents() bool {
+	if x != nil && x.SessionEvents != nil {
+		return *x.SessionEvents
 	}
 	return false
 }
@@ -2162,7 +2225,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x16stored_bytes_by_caller\x18\x05 \x03(\v20.holdfast.v1.RealmUsage.StoredBytesByCallerEntryR\x13storedBytesByCaller\x1aF\n" +
 	"\x18StoredBytesByCallerEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xd1\r\n" +
+	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\xcb\x0f\n" +
 	"\vRealmConfig\x12?\n" +
 	"\n" +
 	"quarantine\x18\x01 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\n" +
@@ -2189,7 +2252,11 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\rcaller_shares\x18\x12 \x03(\v2*.holdfast.v1.RealmConfig.CallerSharesEntryB\x04\xe2A\x01\x01R\fcallerShares\x12H\n" +
 	"\bpurposes\x18\x13 \x03(\v2&.holdfast.v1.RealmConfig.PurposesEntryB\x04\xe2A\x01\x01R\bpurposes\x12:\n" +
 	"\tretention\x18\x14 \x01(\v2\x16.holdfast.v1.RetentionB\x04\xe2A\x01\x01R\tretention\x12-\n" +
-	"\x0fusername_issuer\x18\x15 \x01(\tB\x04\xe2A\x01\x01R\x0eusernameIssuer\x1a^\n" +
+	"\x0fusername_issuer\x18\x15 \x01(\tB\x04\xe2A\x01\x01R\x0eusernameIssuer\x12A\n" +
+	"\x1asecond_factor_failures_max\x18\x16 \x01(\rB\x04\xe2A\x01\x01R\x17secondFactorFailuresMax\x12'\n" +
+	"\flogin_events\x18\x17 \x01(\bB\x04\xe2A\x01\x01R\vloginEvents\x12S\n" +
+	"\x15login_event_retention\x18\x18 \x01(\v2\x19.google.protobuf.DurationB\x04\xe2A\x01\x01R\x13loginEventRetention\x127\n" +
+	"\x15login_event_bytes_max\x18\x19 \x01(\x04B\x04\xe2A\x01\x01R\x12loginEventBytesMax\x1a^\n" +
 	"\x15QuarantineByKindEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
 	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\x1aW\n" +
@@ -2213,7 +2280,7 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\x1eattribute_removals_per_day_max\x18\x04 \x01(\x04R\x1aattributeRemovalsPerDayMax\x1aX\n" +
 	"\x0fAttributesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12/\n" +
-	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\xa9\x05\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05value:\x028\x01\"\x90\x06\n" +
 	"\n" +
 	"Collection\x120\n" +
 	"\n" +
@@ -2235,11 +2302,15 @@ const file_holdfast_v1_realm_service_proto_rawDesc = "" +
 	"\attl_max\x18\f \x01(\v2\x19.google.protobuf.DurationR\x06ttlMax\x12(\n" +
 	"\x10no_personal_data\x18\r \x01(\bR\x0enoPersonalData\x12\x1f\n" +
 	"\bsessions\x18\x0e \x01(\bH\x02R\bsessions\x88\x01\x01\x12&\n" +
-	"\fevict_oldest\x18\x0f \x01(\bH\x03R\vevictOldest\x88\x01\x01B\t\n" +
+	"\fevict_oldest\x18\x0f \x01(\bH\x03R\vevictOldest\x88\x01\x01\x12\x1b\n" +
+	"\x06tokens\x18\x10 \x01(\bH\x04R\x06tokens\x88\x01\x01\x12*\n" +
+	"\x0esession_events\x18\x11 \x01(\bH\x05R\rsessionEvents\x88\x01\x01B\t\n" +
 	"\a_secretB\x0e\n" +
 	"\f_unique_keysB\v\n" +
 	"\t_sessionsB\x0f\n" +
-	"\r_evict_oldest\"h\n" +
+	"\r_evict_oldestB\t\n" +
+	"\a_tokensB\x11\n" +
+	"\x0f_session_events\"h\n" +
 	"\x05Share\x125\n" +
 	"\x17requests_per_second_max\x18\x01 \x01(\rR\x14requestsPerSecondMax\x12(\n" +
 	"\x10stored_bytes_max\x18\x02 \x01(\x04R\x0estoredBytesMax\"m\n" +
@@ -2419,62 +2490,63 @@ var file_holdfast_v1_realm_service_proto_depIdxs = []int32{
 	30, // 16: holdfast.v1.RealmConfig.caller_shares:type_name -> holdfast.v1.RealmConfig.CallerSharesEntry
 	31, // 17: holdfast.v1.RealmConfig.purposes:type_name -> holdfast.v1.RealmConfig.PurposesEntry
 	8,  // 18: holdfast.v1.RealmConfig.retention:type_name -> holdfast.v1.Retention
-	35, // 19: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
-	32, // 20: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
-	36, // 21: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
-	36, // 22: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
-	35, // 23: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
-	1,  // 24: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
-	0,  // 25: holdfast.v1.Collection.owner:type_name -> holdfast.v1.CollectionOwner
-	35, // 26: holdfast.v1.Collection.ttl_max:type_name -> google.protobuf.Duration
-	37, // 27: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
-	3,  // 28: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
-	3,  // 29: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	38, // 30: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	39, // 31: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 32: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	37, // 33: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
-	3,  // 34: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
-	3,  // 35: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
-	38, // 36: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
-	39, // 37: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 38: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
-	35, // 39: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
-	39, // 40: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 41: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	39, // 42: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 43: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
-	39, // 44: holdfast.v1.EndRealmSessionsRequest.context:type_name -> holdfast.v1.RequestContext
-	40, // 45: holdfast.v1.EndRealmSessionsResponse.reach:type_name -> holdfast.v1.SessionReach
-	4,  // 46: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
-	39, // 47: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
-	3,  // 48: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
-	35, // 49: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
-	9,  // 50: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
-	10, // 51: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
-	7,  // 52: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
-	35, // 53: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
-	11, // 54: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
-	13, // 55: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
-	15, // 56: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
-	17, // 57: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
-	19, // 58: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
-	21, // 59: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
-	23, // 60: holdfast.v1.RealmService.EndRealmSessions:input_type -> holdfast.v1.EndRealmSessionsRequest
-	25, // 61: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
-	12, // 62: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
-	14, // 63: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
-	16, // 64: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
-	18, // 65: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
-	20, // 66: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
-	22, // 67: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
-	24, // 68: holdfast.v1.RealmService.EndRealmSessions:output_type -> holdfast.v1.EndRealmSessionsResponse
-	26, // 69: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
-	62, // [62:70] is the sub-list for method output_type
-	54, // [54:62] is the sub-list for method input_type
-	54, // [54:54] is the sub-list for extension type_name
-	54, // [54:54] is the sub-list for extension extendee
-	0,  // [0:54] is the sub-list for field type_name
+	35, // 19: holdfast.v1.RealmConfig.login_event_retention:type_name -> google.protobuf.Duration
+	35, // 20: holdfast.v1.Retention.inactive_accounts:type_name -> google.protobuf.Duration
+	32, // 21: holdfast.v1.Retention.attributes:type_name -> holdfast.v1.Retention.AttributesEntry
+	36, // 22: holdfast.v1.Collection.read_roles:type_name -> holdfast.v1.Role
+	36, // 23: holdfast.v1.Collection.write_roles:type_name -> holdfast.v1.Role
+	35, // 24: holdfast.v1.Collection.default_ttl:type_name -> google.protobuf.Duration
+	1,  // 25: holdfast.v1.Collection.on_merge:type_name -> holdfast.v1.OnMerge
+	0,  // 26: holdfast.v1.Collection.owner:type_name -> holdfast.v1.CollectionOwner
+	35, // 27: holdfast.v1.Collection.ttl_max:type_name -> google.protobuf.Duration
+	37, // 28: holdfast.v1.GetRealmRequest.consistency:type_name -> holdfast.v1.Consistency
+	3,  // 29: holdfast.v1.GetRealmResponse.realm:type_name -> holdfast.v1.Realm
+	3,  // 30: holdfast.v1.UpdateRealmRequest.realm:type_name -> holdfast.v1.Realm
+	38, // 31: holdfast.v1.UpdateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	39, // 32: holdfast.v1.UpdateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 33: holdfast.v1.UpdateRealmResponse.realm:type_name -> holdfast.v1.Realm
+	37, // 34: holdfast.v1.ListRealmsRequest.consistency:type_name -> holdfast.v1.Consistency
+	3,  // 35: holdfast.v1.ListRealmsResponse.realms:type_name -> holdfast.v1.Realm
+	3,  // 36: holdfast.v1.CreateRealmRequest.realm:type_name -> holdfast.v1.Realm
+	38, // 37: holdfast.v1.CreateRealmRequest.update_mask:type_name -> google.protobuf.FieldMask
+	39, // 38: holdfast.v1.CreateRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 39: holdfast.v1.CreateRealmResponse.realm:type_name -> holdfast.v1.Realm
+	35, // 40: holdfast.v1.DeleteRealmRequest.grace:type_name -> google.protobuf.Duration
+	39, // 41: holdfast.v1.DeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 42: holdfast.v1.DeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
+	39, // 43: holdfast.v1.UndeleteRealmRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 44: holdfast.v1.UndeleteRealmResponse.realm:type_name -> holdfast.v1.Realm
+	39, // 45: holdfast.v1.EndRealmSessionsRequest.context:type_name -> holdfast.v1.RequestContext
+	40, // 46: holdfast.v1.EndRealmSessionsResponse.reach:type_name -> holdfast.v1.SessionReach
+	4,  // 47: holdfast.v1.SetMirrorRequest.mirror:type_name -> holdfast.v1.Mirror
+	39, // 48: holdfast.v1.SetMirrorRequest.context:type_name -> holdfast.v1.RequestContext
+	3,  // 49: holdfast.v1.SetMirrorResponse.realm:type_name -> holdfast.v1.Realm
+	35, // 50: holdfast.v1.RealmConfig.QuarantineByKindEntry.value:type_name -> google.protobuf.Duration
+	9,  // 51: holdfast.v1.RealmConfig.CollectionsEntry.value:type_name -> holdfast.v1.Collection
+	10, // 52: holdfast.v1.RealmConfig.CallerSharesEntry.value:type_name -> holdfast.v1.Share
+	7,  // 53: holdfast.v1.RealmConfig.PurposesEntry.value:type_name -> holdfast.v1.Purpose
+	35, // 54: holdfast.v1.Retention.AttributesEntry.value:type_name -> google.protobuf.Duration
+	11, // 55: holdfast.v1.RealmService.GetRealm:input_type -> holdfast.v1.GetRealmRequest
+	13, // 56: holdfast.v1.RealmService.UpdateRealm:input_type -> holdfast.v1.UpdateRealmRequest
+	15, // 57: holdfast.v1.RealmService.ListRealms:input_type -> holdfast.v1.ListRealmsRequest
+	17, // 58: holdfast.v1.RealmService.CreateRealm:input_type -> holdfast.v1.CreateRealmRequest
+	19, // 59: holdfast.v1.RealmService.DeleteRealm:input_type -> holdfast.v1.DeleteRealmRequest
+	21, // 60: holdfast.v1.RealmService.UndeleteRealm:input_type -> holdfast.v1.UndeleteRealmRequest
+	23, // 61: holdfast.v1.RealmService.EndRealmSessions:input_type -> holdfast.v1.EndRealmSessionsRequest
+	25, // 62: holdfast.v1.RealmService.SetMirror:input_type -> holdfast.v1.SetMirrorRequest
+	12, // 63: holdfast.v1.RealmService.GetRealm:output_type -> holdfast.v1.GetRealmResponse
+	14, // 64: holdfast.v1.RealmService.UpdateRealm:output_type -> holdfast.v1.UpdateRealmResponse
+	16, // 65: holdfast.v1.RealmService.ListRealms:output_type -> holdfast.v1.ListRealmsResponse
+	18, // 66: holdfast.v1.RealmService.CreateRealm:output_type -> holdfast.v1.CreateRealmResponse
+	20, // 67: holdfast.v1.RealmService.DeleteRealm:output_type -> holdfast.v1.DeleteRealmResponse
+	22, // 68: holdfast.v1.RealmService.UndeleteRealm:output_type -> holdfast.v1.UndeleteRealmResponse
+	24, // 69: holdfast.v1.RealmService.EndRealmSessions:output_type -> holdfast.v1.EndRealmSessionsResponse
+	26, // 70: holdfast.v1.RealmService.SetMirror:output_type -> holdfast.v1.SetMirrorResponse
+	63, // [63:71] is the sub-list for method output_type
+	55, // [55:63] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_holdfast_v1_realm_service_proto_init() }

@@ -58,8 +58,8 @@ type RealmServiceClient interface {
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
 	UndeleteRealm(ctx context.Context, in *UndeleteRealmRequest, opts ...grpc.CallOption) (*UndeleteRealmResponse, error)
-	// Ends the sessions of all accounts of a realm at once, and changes their session stamps. No
-	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED.
+	// Ends the sessions of all accounts of a realm at once, and their codes other than VERIFY. Their
+	// session stamps change, but no etag does. Errors: REALM_NOT_FOUND, REALM_DELETED.
 	EndRealmSessions(ctx context.Context, in *EndRealmSessionsRequest, opts ...grpc.CallOption) (*EndRealmSessionsResponse, error)
 	// Says whether a realm or another database takes the writes. Each call begins a new generation,
 	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH.
@@ -181,8 +181,8 @@ type RealmServiceServer interface {
 	// Undoes the deletion of a realm whose purge has not begun. Errors: REALM_NOT_FOUND,
 	// REALM_DELETED.
 	UndeleteRealm(context.Context, *UndeleteRealmRequest) (*UndeleteRealmResponse, error)
-	// Ends the sessions of all accounts of a realm at once, and changes their session stamps. No
-	// account and no etag changes. Errors: REALM_NOT_FOUND, REALM_DELETED.
+	// Ends the sessions of all accounts of a realm at once, and their codes other than VERIFY. Their
+	// session stamps change, but no etag does. Errors: REALM_NOT_FOUND, REALM_DELETED.
 	EndRealmSessions(context.Context, *EndRealmSessionsRequest) (*EndRealmSessionsResponse, error)
 	// Says whether a realm or another database takes the writes. Each call begins a new generation,
 	// and takes effect in the order of the log. Errors: REALM_NOT_FOUND, ETAG_MISMATCH.
