@@ -173,6 +173,7 @@ fn write_changes_and_side_effects<V: View>(
     effect: AccountEffect,
 ) -> OpResult<OperationResult, V> {
     side_effects::refuse_unnamed_liftings(draft, &effect)?;
+    side_effects::refuse_new_ways_in(draft, &effect)?;
     side_effects::add_credential_effects(draft, &effect)?;
     let request = draft.request;
     let account = request.account.clone();

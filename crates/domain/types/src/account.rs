@@ -43,6 +43,9 @@ pub struct Account {
     /// When a takeover was last handled, or a first proof revoked something. Nothing clears it.
     #[serde(default)]
     pub secure_time: Option<Millis>,
+    /// Whether the account has had a verified identifier, and has none now.
+    #[serde(default)]
+    pub has_lost_proof: bool,
     /// When the account was created.
     pub create_time: Millis,
     /// When the account last changed.
@@ -66,6 +69,16 @@ impl Account {
             None if self.restrictions.is_empty() => AccountState::Active,
             None => AccountState::Suspended,
         }
+    }
+
+    /// Whether the account has a verified identifier.
+    pub fn has_verified_identifier(&self) -> bool {
+        self.identifiers.iter().any(|one| one.verification.is_some())
+    }
+
+    /// Whether the account has ever had a verified identifier, and so has an owner.
+    pub fn was_proved(&self) -> bool {
+        self.has_lost_proof || self.has_verified_identifier()
     }
 
     /// Gives [`Self::secure_time`] a new value, even within one millisecond.
@@ -100,6 +113,7 @@ impl Account {
             deletion: None,
             merge: None,
             sessions_ended_ms: 0,
+            has_lost_proof: false,
             secure_time: None,
             create_time,
             update_time,

@@ -503,6 +503,12 @@ fn forbidden_by_state_message(operation: &Operation, state: AccountState) -> Str
         (Operation::Identifier(_), AccountState::Suspended) => {
             "; no code works until the restriction `takeover` is removed"
         }
+        (Operation::Lifecycle(Lifecycle::Secure(_)), AccountState::Merged) => {
+            "; if the intruder has merged it, undo the merge first. Otherwise secure the account in `merged_into`"
+        }
+        (Operation::AddCredential { .. } | Operation::ChangeIdentifiers(_), AccountState::Suspended) => {
+            "; it gains no credential or identifier until the restriction `takeover` is removed"
+        }
         (_, AccountState::Merged) => "; use the account in `merged_into`, or undo the merge first",
         (_, AccountState::PendingDeletion) if operation.imports() => {
             "; undo the deletion first. If `holdfast undo` has taken an import back, undo that undo, and import again"

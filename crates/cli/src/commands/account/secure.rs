@@ -16,7 +16,8 @@ use crate::terminal::output::Format;
 ///
 /// This adds the restriction `takeover`, stops a pending deletion, ends all sessions and codes,
 /// revokes all credentials, and empties the collections that are declared with --tokens. Remove the
-/// restriction once the owner controls the mailbox.
+/// restriction once the owner controls the mailbox. The command is safe to repeat. With
+/// --request-id, give --since as a time, and not as an age.
 #[derive(Debug, Args)]
 pub(crate) struct Secure {
     /// ID of the account.
@@ -57,8 +58,27 @@ pub(crate) async fn run(secure: &Secure, global: &Global) -> Result<(), Failure>
         read_mask: None,
     };
     let client = global.client()?;
+    let read = v1::GetAccountRequest {
+        name: request.name.clone(),
+        ..Default::default()
+    };
+    let before = client
+        .get_account(read, &global.call_options())
+        .await?
+        .account
+        .unwrap_or_default();
     let response = client.secure_account(request, &global.call_options()).await;
     let response = response.map_err(explain_refusal)?;
+    let stays = |old: &&v1::Identifier| {
+        let mut all = response.account.iter().flat_map(|account| &account.identifiers);
+        all.any(|new| (&new.issuer, &new.canonical_value) == (&old.issuer, &old.canonical_value))
+    };
+    for removed in before.identifiers.iter().filter(|old| !stays(old)) {
+        note!(
+            "removed {:?}. If it is the owner's, repeat this with --owner",
+            removed.value
+        );
+    }
     show::print_changed_account(global, "secured", response.account, &response.consistency_token)?;
     if global.output != Format::Json {
         note!(

@@ -60,6 +60,10 @@ pub(super) fn activity_text(activity: &v1::LoginActivity) -> String {
         ("last login", last(&activity.last_success)),
         ("last failure", last(&activity.last_failure)),
         ("failures since", activity.failures_since_success.to_string()),
+        (
+            "wrong second factors",
+            activity.second_factor_failures.to_string(),
+        ),
     ])
 }
 
@@ -73,6 +77,7 @@ pub(crate) fn activity_json(activity: &v1::LoginActivity) -> Value {
         "last_success": last(&activity.last_success),
         "last_failure": last(&activity.last_failure),
         "failures_since_success": activity.failures_since_success,
+        "second_factor_failures": activity.second_factor_failures,
     })
 }
 

@@ -192,7 +192,7 @@ impl<V: View> PlanDraft<'_, V> {
             .operation
             .transaction()
             .is_some_and(|all| all.is_trimmed);
-        if is_trimmed || planted!("ended-sessions-count") {
+        if is_trimmed {
             return Ok(());
         }
         reached!("sessions.untrimmed");

@@ -115,7 +115,7 @@ fn code_may_add_identifier<V: View>(
         return Ok(purpose.adds_identifier());
     }
     Ok(draft.credentials()?.is_empty()
-        && !is_proved(account)
+        && !account.was_proved()
         && account.secure_time.is_none()
         && !has_imported_way_in(draft, account)?)
 }
@@ -132,14 +132,10 @@ fn require_trusted_code_recipient<V: View>(
         return Ok(());
     }
     // Imported ways in outlast a first proof, and the import vouches only for its own identifiers.
-    match is_proved(account) || (to.origin.is_local && has_imported_way_in(draft, account)?) {
+    match account.was_proved() || (to.origin.is_local && has_imported_way_in(draft, account)?) {
         true => Err(IDENTIFIER_NOT_FOUND.into()),
         false => Ok(()),
     }
-}
-
-fn is_proved(account: &Account) -> bool {
-    account.identifiers.iter().any(|one| one.verification.is_some())
 }
 
 /// Whether an identifier lets its holder in. A user name needs a credential for that.
@@ -195,7 +191,7 @@ pub(super) fn redeem_verification_code<V: View>(
     let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
-    let is_first_proof = code.purpose.grants_access() && !is_proved(&before);
+    let is_first_proof = code.purpose.grants_access() && !before.was_proved();
     let list = match is_first_proof && !planted!("first-proof-keeps-stranger") {
         true => revoke_what_came_before_the_proof(draft, &mut after, &code)?,
         false => IdentifierList::of(&before.identifiers),
@@ -230,13 +226,20 @@ fn revoke_what_came_before_the_proof<V: View>(
 ) -> OpResult<IdentifierList, V> {
     reached!("codes.first-proof");
     let realm = draft.ctx.realm;
+    // Nobody has signed up here with an imported address. So its mailbox alone must not remove a
+    // second factor.
+    let is_imported =
+        find_identifier_by_hash(realm, account, code.identifier).is_some_and(|one| !one.origin.is_local);
     let suspects = Suspects {
         identifier: &|one| {
             one.origin.is_local
                 && is_way_in(one)
                 && !identifier_matches_hash(realm, &one.canonical, code.identifier)
         },
-        credential: |one| !one.imported,
+        credential: match is_imported {
+            true => |one| !one.imported && !one.value.is_second_factor(),
+            false => |one| !one.imported,
+        },
         collections: &[],
     };
     // Systems with ways in of their own must drop those, too, if a stranger may have used them.

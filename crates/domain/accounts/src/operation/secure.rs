@@ -31,8 +31,13 @@ pub(super) fn secure<V: View>(
     if before.deletion.is_some() {
         require_reversible_deletion(&before, draft.ctx.safe_time())?;
     }
+    // No intruder got in before the account existed, so what it began with is the owner's.
+    let since = match takeover.since < before.create_time {
+        true => before.create_time.plus(1),
+        false => takeover.since,
+    };
     let suspects = Suspects {
-        identifier: &|one| one.gain_time() >= takeover.since && !planted!("takeover-keeps-identifiers"),
+        identifier: &|one| one.gain_time() >= since && !planted!("takeover-keeps-identifiers"),
         credential: |_| true,
         collections: &collections_to_empty(draft, &before.id, takeover)?,
     };

@@ -247,6 +247,7 @@ impl<'t> AccountPart<'t> {
                 .load_account_inventory(&self.id)?
                 .map_or(Ok(()), |_| Err(Refusal::AccountExists.into()));
         }
+        let collections = &draft.ctx.realm.config.collections;
         let (standing, transaction) = (self.account_before_transaction(draft)?, self.transaction);
         let state = standing.state();
         // A merged account is accepted only for deleting, by its unique key, an item that the merge
@@ -254,7 +255,14 @@ impl<'t> AccountPart<'t> {
         if !(transaction.by_key && state == AccountState::Merged) {
             require_usable_account(Some(state))?;
         }
-        if transaction.needs_active && state != AccountState::Active {
+        let stores_a_token = |step: &ItemStep| {
+            let rules = collections.get(&step.place.collection);
+            step.writes() && rules.is_some_and(|rules| rules.has_tokens() || rules.is_undecided())
+        };
+        if (transaction.needs_active && state != AccountState::Active)
+            || (crate::side_effects::is_being_secured(standing)
+                && transaction.steps.iter().any(stores_a_token))
+        {
             return Err(Refusal::StateForbids { state }.into());
         }
         let is_restored = |step: &ItemStep| {

@@ -14,6 +14,7 @@ mod origins;
 mod passkeys;
 mod restrictions;
 mod sessions;
+mod takeovers;
 mod usage;
 
 use holdfast_types::{
@@ -29,6 +30,7 @@ use crate::{ChangeKind, RequiredRight, Row, RowKey, View, items, kind, usage_of}
 pub(crate) use codes::{invalidate_codes, store_codes};
 pub(crate) use origins::grants_more_access;
 pub(crate) use restrictions::refuse_unnamed_liftings;
+pub(crate) use takeovers::{is_being_secured, refuse_new_ways_in};
 
 /// Adds the side effects of the credentials that an operation has written.
 pub(crate) fn add_credential_effects<V: View>(
@@ -82,6 +84,10 @@ pub(crate) fn add_account_effects<V: View>(
     after.secure_time = after
         .secure_time
         .max(before.and_then(|before| before.secure_time));
+    // A tombstone says nothing about its person.
+    after.has_lost_proof = !after.has_verified_identifier()
+        && !matches!(after.state(), AccountState::Deleted | AccountState::Merged)
+        && before.is_some_and(Account::was_proved);
     deadlines::update_deadline_rows(draft, before, after);
     holds::preserve_held_revisions(draft, before, after);
     erasures::add_ledger_entries(draft, before, after)?;

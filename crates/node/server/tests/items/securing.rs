@@ -69,6 +69,8 @@ async fn securing_empties_tokens_and_asks_about_what_may_be_tokens() {
     let secured = api.ok("SecureAccount", request.clone()).await["account"].take();
     assert_eq!(secured["restrictions"][0]["code"], "takeover");
     assert!(secured["secureTime"].is_string() && !api.has_session(ANN, "thief").await);
+    let late = json!({ "name": super::item(ANN, "api/late"), "json": "1" });
+    assert_eq!(api.fails("PutItem", late).await, "STATE_FORBIDS");
     for (place, left) in places.into_iter().zip([GONE, GONE, "1", "1", "1"]) {
         assert_eq!(api.get(ANN, place).await, left, "{place}");
     }

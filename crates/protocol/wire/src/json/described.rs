@@ -16,6 +16,9 @@ pub struct Described {
     pub reason: String,
 }
 
+/// Audit records and log lines outlive a purge, so they leave out fields of these types.
+const PERSONAL_MESSAGES: [&str; 2] = ["IdentifierReference", "KeptSession"];
+
 impl Method {
     /// Describes an encoded request for the audit log. All requests have their actor and reason in
     /// the same field, so a new RPC needs no code here.
@@ -24,6 +27,15 @@ impl Method {
         let Some(Value::Object(mut fields)) = message.and_then(to_json) else {
             return Described::default();
         };
+        for field in self.0.input().fields() {
+            if field
+                .kind()
+                .as_message()
+                .is_some_and(|kind| PERSONAL_MESSAGES.contains(&kind.name()))
+            {
+                fields.remove(field.json_name());
+            }
+        }
         let context = fields.remove("context").unwrap_or_default();
         let text = |key: &str| context[key].as_str().unwrap_or_default().to_owned();
         Described {
@@ -50,6 +62,23 @@ mod tests {
 
     use super::*;
     use crate::v1;
+
+    #[test]
+    fn a_request_is_described_without_identifiers() {
+        let request = v1::SecureAccountRequest {
+            name: "ann".into(),
+            owner_identifiers: vec![v1::IdentifierReference {
+                value: "ann@example.com".into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let method = Method::at("/holdfast.v1.LifecycleService/SecureAccount").unwrap();
+        assert_eq!(
+            method.describe(&request.encode_to_vec()).request,
+            r#"{"name":"ann"}"#
+        );
+    }
 
     #[test]
     fn a_request_is_described_without_its_context() {

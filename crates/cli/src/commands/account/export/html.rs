@@ -68,6 +68,10 @@ const FIELD_LABELS: &[(&str, &str)] = &[
     ("consents", "Consent"),
     ("last_success", "Last sign-in"),
     ("last_failure", "Last failed attempt"),
+    (
+        "second_factor_failures",
+        "Wrong second factors since the last right one",
+    ),
     ("failures_since_success", "Failed attempts since the last sign-in"),
     ("login_enabled", "Can be used to sign in"),
     ("fields", "Changed"),
