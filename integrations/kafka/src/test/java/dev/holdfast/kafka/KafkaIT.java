@@ -172,6 +172,46 @@ class KafkaIT {
   }
 
   @Test
+  void loginEventsArriveOnTheirOwnTopic() throws Exception {
+    Holdfast site = realm("site");
+    cluster.command("realm update --login-events true --realm site".split(" "));
+    cluster.command(
+        "collection set web --sessions --default-ttl 1h --session-events true --realm site"
+            .split(" "));
+    kafka.save(
+        "site", Map.of(Options.REALM, "site", Options.PREFIX, "site", Options.LOGINS, "true"));
+    try (var copies = kafka.consumer("site.accounts")) {
+      Processes.await("the snapshot", () -> read(copies) && current.containsKey("erased"));
+    }
+
+    var login = site.logins().findById("erased").orElseThrow();
+    var sessions = site.sessions("web");
+    site.logins().failed(login, "password");
+    sessions.end(sessions.begin(login, "sso", "{}").token().text());
+    sessions.begin(login, "sso", "{}");
+    sessions.endEverywhere("erased");
+
+    List<JsonNode> events = new ArrayList<>();
+    try (var logins = kafka.consumer("site.logins")) {
+      Processes.await(
+          "the login events",
+          () -> {
+            for (var record : logins.poll(Duration.ofMillis(200))) {
+              assertEquals("erased", record.key());
+              events.add(Kafka.JSON.readTree(record.value()));
+            }
+            return events.size() >= 5;
+          });
+    }
+    assertEquals(
+        List.of("LOGIN_FAILED", "LOGGED_IN", "SESSION_ENDED", "LOGGED_IN", "SESSIONS_ENDED"),
+        events.stream().map(one -> one.get("kind").asText().replace("CHANGE_KIND_", "")).toList());
+    assertEquals(5, events.stream().map(one -> one.at("/login/event_id")).distinct().count());
+    assertEquals("password", events.get(0).at("/login/method").asText());
+    assertEquals("SESSION_END_CAUSE_LOGOUT", events.get(2).at("/login/cause").asText());
+  }
+
+  @Test
   void wrongSettingsAreRefusedOnSaving() throws Exception {
     for (var wrong :
         Map.of(Options.REALM, "dflt", Options.ENDPOINTS, "127.0.0.1:" + Processes.freePort())
