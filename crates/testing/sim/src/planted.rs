@@ -997,7 +997,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "one-factor-is-enough",
         what: "a login needs no second factor",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "an account with an authenticator app; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1005,7 +1005,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "stamped-put-skips-the-second-factor",
         what: "a put stores a session without a second factor",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "an account with an authenticator app; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1013,7 +1013,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "pending-login-works-twice",
         what: "a login does not use its pending login up",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "two logins with one pending login; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1021,7 +1021,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "second-factor-never-locks",
         what: "wrong second factors lock no account",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "ten wrong codes; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1029,7 +1029,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "password-resets-second-factor-failures",
         what: "a login with one factor resets the count of wrong second factors",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "a login on a trusted device between wrong codes; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1037,7 +1037,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "reused-token-ends-nothing",
         what: "the reuse of a rotated token leaves its session alive",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "a reuse after the grace period; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1053,7 +1053,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "code-during-takeover",
         what: "codes work while a takeover is being handled",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "a request for a code after SecureAccount; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1061,7 +1061,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "takeover-keeps-identifiers",
         what: "SecureAccount leaves the intruder's address",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "a takeover; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1077,7 +1077,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "takeover-keeps-merged-credentials",
         what: "the undo of a merge brings back a password from before SecureAccount",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "a takeover between a merge and its undo; no fault",
         scenario: Some("takeovers"),
         within: 20,
@@ -1085,7 +1085,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     PlantedBug {
         name: "merge-drops-values",
         what: "a merge keeps the survivor's value unasked",
-        caught_by: "intruder",
+        caught_by: "clients (intruder)",
         needs: "a merge of accounts with one attribute; no fault",
         scenario: Some("takeovers"),
         within: 20,

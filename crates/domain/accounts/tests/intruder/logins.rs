@@ -1,6 +1,6 @@
 //! The pages of the login service that need no session. The service verifies secrets, and leaves
-//! all else to the store: it reads no state, asks for no second factor, and mails a code to what was
-//! typed. A move gives `None` if it is impossible, or the store refuses it.
+//! all else to the store: it reads no state, asks for no second factor, and mails a code to what
+//! was typed. A move gives `None` if it is impossible, or the store refuses it.
 
 use holdfast_accounts::*;
 use holdfast_types::*;

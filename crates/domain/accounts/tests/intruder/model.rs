@@ -184,7 +184,7 @@ impl Game {
         (truth.is_owners, truth.is_safe, truth.intrusion) = (true, true, None);
     }
 
-    /// Notes that the account's sessions, logins and codes have ended, except for the session `kept`.
+    /// Notes that the account's sessions, logins and codes have ended, except for `kept`.
     pub(super) fn end_access(&mut self, slot: Slot, cause: &'static str, kept: Option<usize>) {
         for (at, one) in self.holdings.iter_mut().enumerate() {
             let stays = matches!(one.what, Held::Token(_) | Held::Code(_, CodePurpose::Verify, _));
