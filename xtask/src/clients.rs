@@ -61,6 +61,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         short: &[
             "tests/test_client.py",
             "tests/test_logins.py",
+            "tests/test_second_factor.py",
             "tests/test_sessions.py",
         ],
         package: Some(
@@ -91,6 +92,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         short: &[
             "test/client.test.js",
             "test/logins.test.js",
+            "test/second-factor.test.js",
             "test/sessions.test.js",
         ],
         package: Some(r#"node_modules; npm pack --silent --pack-destination "$OUT" >/dev/null"#),
@@ -149,6 +151,7 @@ pub(crate) const LANGUAGES: [Language; 4] = [
         short: &[
             "OlderServerTest",
             "OneNodeTest",
+            "SecondFactorTest",
             "StoredSessionsTest",
             "RecordsTest",
             "TaskTest",

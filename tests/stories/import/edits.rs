@@ -40,6 +40,28 @@ async fn with_exports() -> Cluster {
     cluster
 }
 
+async fn only_the_option_lifts_the_ban(cluster: &Cluster) {
+    for line in [
+        "import all.jsonl --mode upsert --dry-run",
+        "import all.jsonl --mode upsert",
+    ] {
+        let output = run(cluster, line).await;
+        let summary = output.json_with_code(7);
+        assert_eq!(summary["stale"], 249);
+        assert_eq!(
+            summary["rejected_by_reason"],
+            json!({ "RESTRICTION_WEAKENED": 1 })
+        );
+        assert!(output.stderr.contains("--if-unchanged"), "{}", output.stderr);
+    }
+    let state = async || run(cluster, "account get u7").await.json()["account"]["state"].take();
+    assert_eq!(state().await, "SUSPENDED");
+    run(cluster, "import all.jsonl --mode upsert --lift-restrictions")
+        .await
+        .json();
+    assert_eq!(state().await, "ACTIVE");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_export_lifts_no_later_ban_unnoticed() {
     let mut cluster = with_exports().await;
@@ -94,25 +116,7 @@ async fn an_old_export_lifts_no_later_ban_unnoticed() {
             has_plan
         );
     }
-    for line in [
-        "import all.jsonl --mode upsert --dry-run",
-        "import all.jsonl --mode upsert",
-    ] {
-        let output = run(&cluster, line).await;
-        let summary = output.json_with_code(7);
-        assert_eq!(summary["stale"], 249);
-        assert_eq!(
-            summary["rejected_by_reason"],
-            json!({ "RESTRICTION_WEAKENED": 1 })
-        );
-        assert!(output.stderr.contains("--if-unchanged"), "{}", output.stderr);
-    }
-    let state = async || run(&cluster, "account get u7").await.json()["account"]["state"].take();
-    assert_eq!(state().await, "SUSPENDED");
-    run(&cluster, "import all.jsonl --mode upsert --lift-restrictions")
-        .await
-        .json();
-    assert_eq!(state().await, "ACTIVE");
+    only_the_option_lifts_the_ban(&cluster).await;
     cluster.kill(1);
     let blind = run(&cluster, "import all.jsonl --mode patch --if-unchanged --dry-run")
         .await

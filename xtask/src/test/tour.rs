@@ -19,7 +19,7 @@ const FIRST: [&str; 2] = ["README.md", "docs/tutorial.md"];
 const MOVING: &str = "docs/moving.md";
 /// This page needs scheduled backups. `tests/stories/undo.rs` runs it.
 const BAD_JOBS: &str = "docs/bad-jobs.md";
-/// This page needs Keycloak. `TakeoverIT` in `integrations/keycloak` runs it.
+/// This page needs an intruder. `TakeoverIT` in `integrations/keycloak` runs it.
 const TAKEOVER: &str = "docs/takeover.md";
 
 /// What happens to a command that does not simply succeed.

@@ -13,7 +13,7 @@ use crate::terminal::args::{ChangeArgs, Global};
 use crate::terminal::exit::{Exit, Failure};
 use crate::terminal::output::{self, Format};
 
-/// The most bytes that are read as a token. The client libraries' tokens have at most 108 characters.
+/// The most bytes that are read as a token. The libraries' tokens have at most 108 characters.
 const TOKEN_BYTES_MAX: u64 = 4_096;
 
 /// List, check, rotate and end the sessions of accounts.

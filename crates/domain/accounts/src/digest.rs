@@ -485,6 +485,12 @@ pub(crate) mod tests {
             change(&mut update);
             Operation::Update(update)
         };
+        let remove = |reference| {
+            Operation::ChangeIdentifiers(ChangeIdentifiers {
+                changes: vec![IdentifierChange::Remove(reference)],
+                ..Default::default()
+            })
+        };
         let all = [
             Operation::Create(full_account()),
             Operation::Create(NewAccount {
@@ -512,18 +518,10 @@ pub(crate) mod tests {
             update(|update| update.restrictions = Some(BTreeSet::new())),
             update(|update| update.remove_attributes = BTreeSet::from(["1".into()])),
             Operation::ChangeIdentifiers(ChangeIdentifiers::default()),
-            Operation::ChangeIdentifiers(ChangeIdentifiers {
-                etag: None,
-                kept_session: None,
-                changes: vec![IdentifierChange::Remove(reference.clone())],
-            }),
-            Operation::ChangeIdentifiers(ChangeIdentifiers {
-                etag: None,
-                kept_session: None,
-                changes: vec![IdentifierChange::Remove(IdentifierRef {
-                    kind: IdentifierKind::Username,
-                    ..reference
-                })],
+            remove(reference.clone()),
+            remove(IdentifierRef {
+                kind: IdentifierKind::Username,
+                ..reference
             }),
             Operation::Delete { etag: None },
             Operation::Delete {

@@ -115,13 +115,10 @@ fn account_rule_checks(config: &RealmConfig) -> [FieldCheck; 9] {
         retention: _,
     } = config;
     let ten_years = "must be 0 to 3,650 days";
+    let are_quarantines_valid = quarantine_by_kind_ms.values().all(is_valid_quarantine);
     [
         (is_valid_quarantine(quarantine_ms), "quarantine", ten_years),
-        (
-            quarantine_by_kind_ms.values().all(is_valid_quarantine),
-            "quarantine_by_kind",
-            ten_years,
-        ),
+        (are_quarantines_valid, "quarantine_by_kind", ten_years),
         (
             *deletion_grace_ms <= DELETION_GRACE_MS_MAX,
             "deletion_grace",

@@ -386,6 +386,7 @@ fn needs_retry_pushback(reason: Reason) -> bool {
 }
 
 /// The gRPC code of each reason.
+#[expect(clippy::too_many_lines, reason = "a table with a line for each reason")]
 fn code_of(reason: Reason) -> Code {
     match reason {
         Reason::InvalidField

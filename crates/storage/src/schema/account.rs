@@ -508,7 +508,10 @@ mod tests {
                 "32060a016b120176",                         // label
             )
         );
-        let mut secured = account;
+        assert_bytes_after_a_takeover(account);
+    }
+
+    fn assert_bytes_after_a_takeover(mut secured: Account) {
         (secured.secure_time, secured.has_lost_proof) = (Some(Millis(11)), true);
         secured.identifiers[0].origin = IdentifierOrigin {
             is_local: true,

@@ -230,17 +230,11 @@ mod tests {
             rp_id: "r".into(),
             attestation_object: vec![11],
             attestation_client_data_json: vec![12],
-            is_second_factor: false,
+            is_second_factor: true,
         });
-        let mut second_factor = passkey.clone();
-        second_factor.details.is_second_factor = true;
-        golden(
-            CredentialValue::Passkey(second_factor),
-            "3a0f0a0105120106180722037573626801",
-        );
         golden(
             CredentialValue::Passkey(Passkey { details, ..passkey }),
-            "3a220a0105120106180722037573622801300038014201084a01095201725a010b62010c",
+            "3a240a0105120106180722037573622801300038014201084a01095201725a010b62010c6801",
         );
         let totp = Totp {
             secret: Secret(vec![8]),

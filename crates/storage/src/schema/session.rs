@@ -93,8 +93,7 @@ pub(super) fn fill_session_data(
     // A session's start has no counter, so only its row's stamp tells whether it began before a
     // declaration in the same millisecond.
     let is_before = |declared: Stamp| row <= declared || session.start < declared.era().at(declared.millis());
-    let is_dropped =
-        rules.session_rules.declared.is_some_and(is_before) && !planted!("session-survives-a-drop");
+    let is_dropped = rules.session_rules.declared.is_some_and(is_before);
     session.start = corrections.corrected(session.start);
     if is_dropped {
         item.expire_time = Some(Millis(0));

@@ -16,7 +16,7 @@ use crate::terminal::output;
 
 /// Create a verification code for an identifier of an account.
 ///
-/// Send the code to the recipient that this prints, for example as part of a link. `redeem-code` redeems it.
+/// Send the code to the recipient that this prints, such as in a link. `redeem-code` redeems it.
 #[derive(Debug, Args)]
 pub(crate) struct CreateCode {
     /// ID of the account.

@@ -23,14 +23,12 @@ impl Game {
             Setting::Enrol(factor) => self.enrol(who, slot, factor, kept_session.zip(Some(at))),
             Setting::Revoke(factor) => {
                 let (id, etag) = (self.known_credential(Person::Owner, slot, factor)?.id, None);
-                self.store.send(
-                    slot,
-                    Operation::RevokeCredential {
-                        id,
-                        etag,
-                        kept_session,
-                    },
-                )?;
+                let operation = Operation::RevokeCredential {
+                    id,
+                    etag,
+                    kept_session,
+                };
+                self.store.send(slot, operation)?;
                 self.end_access(slot, "a revocation", Some(at));
                 Some(())
             }
@@ -44,42 +42,29 @@ impl Game {
                 self.typed(who, new)?;
                 self.mail(slot, new, CodePurpose::NewIdentifier, self.primary_email(slot))
             }
-            Setting::TakeFrom(other, address) => {
-                self.controls(who, address).then_some(())?;
-                self.open_session(who, other)?;
-                let (from, identifier) = (other.id(), address.named());
-                self.change_identifier(slot, IdentifierChange::Move { from, identifier })?;
-                // The stored spelling may be the intruder's mailbox.
-                self.mix_in(slot, other);
-                Some(())
-            }
+            Setting::TakeFrom(other, address) => self.take_address(who, (other, slot), address),
             Setting::Absorb(other) => self
                 .open_session(who, other)
                 .and_then(|_| self.merge(slot, other)),
             Setting::CreateToken => {
                 let place = ItemPlace::new(TOKENS, self.store.fresh_number().to_string());
-                self.store.send(
-                    slot,
-                    Operation::Transact(one_step(StepPath::Alone, &place, put(None))),
-                )?;
+                let operation = Operation::Transact(one_step(StepPath::Alone, &place, put(None)));
+                self.store.send(slot, operation)?;
                 self.give(who, slot, Held::Token(place));
                 Some(())
             }
             Setting::Consent => self.store.send(slot, consent()),
             Setting::Refresh => unreachable!("it needs no valid session"),
             Setting::LogOut => {
-                self.store.send(
-                    slot,
-                    Operation::Transact(one_step(StepPath::Alone, &cookie.place, ItemAction::Delete)),
-                )?;
+                let operation =
+                    Operation::Transact(one_step(StepPath::Alone, &cookie.place, ItemAction::Delete));
+                self.store.send(slot, operation)?;
                 self.holdings[at].ended_by = Some("a logout");
                 Some(())
             }
             Setting::LogOutOthers => {
-                self.store.send(
-                    slot,
-                    Operation::Lifecycle(Lifecycle::EndSessions { kept_session }),
-                )?;
+                let operation = Operation::Lifecycle(Lifecycle::EndSessions { kept_session });
+                self.store.send(slot, operation)?;
                 self.end_access(slot, "the end of the other sessions", Some(at));
                 Some(())
             }
@@ -89,6 +74,16 @@ impl Game {
                 Some(())
             }
         }
+    }
+
+    fn take_address(&mut self, who: Person, (other, slot): (Slot, Slot), address: Address) -> Option<()> {
+        self.controls(who, address).then_some(())?;
+        self.open_session(who, other)?;
+        let (from, identifier) = (other.id(), address.named());
+        self.change_identifier(slot, IdentifierChange::Move { from, identifier })?;
+        // The stored spelling may be the intruder's mailbox.
+        self.mix_in(slot, other);
+        Some(())
     }
 
     /// The person's newest session that the store accepts.

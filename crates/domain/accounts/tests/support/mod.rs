@@ -434,19 +434,7 @@ impl ScriptRunner {
             "import" | "restore" => (Some(words[1].as_str()), &words[2], &words[3..]),
             _ => (None, &words[1], &words[2..]),
         };
-        let mut envelope: BTreeMap<&str, &str> = BTreeMap::new();
-        let mut content: Vec<&str> = Vec::new();
-        for word in rest {
-            match word.split_once('=') {
-                Some((
-                    name @ ("request" | "born" | "caller" | "etag" | "actor" | "reason" | "trace"),
-                    value,
-                )) => {
-                    envelope.insert(name, value);
-                }
-                _ => content.push(word),
-            }
-        }
+        let (envelope, mut content) = split_envelope(rest);
         let etag = envelope.get("etag").map(|etag| (*etag).to_owned());
         let account = AccountId::new(id.as_str()).unwrap();
         let internal = matches!(words[0].as_str(), "purge" | "end-restrictions" | "end-merge");
@@ -804,4 +792,19 @@ fn split_words(line: &str) -> Vec<String> {
     }
     words.retain(|word| !word.is_empty());
     words
+}
+
+/// Separates the options that every request has from the other words of a command.
+fn split_envelope(rest: &[String]) -> (BTreeMap<&str, &str>, Vec<&str>) {
+    let mut envelope: BTreeMap<&str, &str> = BTreeMap::new();
+    let mut content: Vec<&str> = Vec::new();
+    for word in rest {
+        match word.split_once('=') {
+            Some((name @ ("request" | "born" | "caller" | "etag" | "actor" | "reason" | "trace"), value)) => {
+                envelope.insert(name, value);
+            }
+            _ => content.push(word),
+        }
+    }
+    (envelope, content)
 }
