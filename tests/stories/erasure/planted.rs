@@ -127,8 +127,7 @@ impl Planted {
         let read = json!({ "name": name }).to_string();
         let (_, record) = api::http_call(&self.address, "CredentialService/GetLoginRecord", &read).await;
         let (key, stamp) = (self.text("key of a session"), &record["sessionStamp"]);
-        let write =
-            json!({ "collection": "web", "key": key, "json": "1", "sessionStamp": stamp, "isLogin": true });
+        let write = json!({ "collection": "web", "key": key, "json": "1", "sessionStamp": stamp, "isLogin": true, "secondFactorWaiver": "test" });
         self.call("ItemService/Transact", json!({ "name": name, "writes": [write] }))
             .await;
     }
