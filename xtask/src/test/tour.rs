@@ -39,6 +39,7 @@ enum Special {
 static SPECIAL: &[(&str, Special)] = &[
     ("cargo xtask test", NotRun("the tour is a part of it")),
     ("cargo xtask sim", NotRun("the steps sim and seeds do this")),
+    ("INTRUDER_GAMES=", NotRun("the step unit plays fewer games")),
     ("cargo xtask lines", NotRun("works only in the checkout")),
     ("cargo xtask month", NotRun("takes long")),
     ("cargo xtask package", NotRun("takes long; see tests/stories/package.rs")),

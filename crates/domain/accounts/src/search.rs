@@ -289,7 +289,7 @@ mod tests {
             create_time: Millis(7),
             update_time: Millis(9),
             sessions_ended_ms: 0,
-            has_lost_proof: false,
+            is_unclaimed: false,
             secure_time: None,
         }
     }

@@ -333,7 +333,6 @@ fn check_only_identifiers_lost(old: &Account, new: &Account) {
     };
     let rest = |account: &Account| Account {
         identifiers: Vec::new(),
-        has_lost_proof: account.was_proved(),
         legal_holds: account.legal_holds.iter().map(placed).collect(),
         revision: 0,
         update_time: START_TIME,

@@ -75,7 +75,7 @@ impl TestRealm {
             create_time: NOW,
             update_time: NOW,
             sessions_ended_ms: 0,
-            has_lost_proof: false,
+            is_unclaimed: false,
             secure_time: None,
         };
         let claim = Claim {

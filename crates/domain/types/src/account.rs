@@ -43,9 +43,10 @@ pub struct Account {
     /// When a takeover was last handled, or a first proof revoked something. Nothing clears it.
     #[serde(default)]
     pub secure_time: Option<Millis>,
-    /// Whether the account has had a verified identifier, and has none now.
+    /// Whether the account is a sign-up that may be a stranger's: it was created here, and no
+    /// proof, import, merge or takeover has vouched for it. It never becomes true again.
     #[serde(default)]
-    pub has_lost_proof: bool,
+    pub is_unclaimed: bool,
     /// When the account was created.
     pub create_time: Millis,
     /// When the account last changed.
@@ -74,11 +75,6 @@ impl Account {
     /// Whether the account has a verified identifier.
     pub fn has_verified_identifier(&self) -> bool {
         self.identifiers.iter().any(|one| one.verification.is_some())
-    }
-
-    /// Whether the account has ever had a verified identifier, and so has an owner.
-    pub fn was_proved(&self) -> bool {
-        self.has_lost_proof || self.has_verified_identifier()
     }
 
     /// Gives [`Self::secure_time`] a new value, even within one millisecond.
@@ -113,7 +109,7 @@ impl Account {
             deletion: None,
             merge: None,
             sessions_ended_ms: 0,
-            has_lost_proof: false,
+            is_unclaimed: false,
             secure_time: None,
             create_time,
             update_time,

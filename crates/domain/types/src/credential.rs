@@ -144,15 +144,6 @@ impl CredentialValue {
         }
     }
 
-    /// Whether the credential is meant to follow another factor.
-    pub fn is_second_factor(&self) -> bool {
-        match self {
-            CredentialValue::PasswordHash(_) => false,
-            CredentialValue::Passkey(passkey) => passkey.details.is_second_factor,
-            CredentialValue::Totp(_) | CredentialValue::RecoveryCodes(_) => true,
-        }
-    }
-
     /// Whether the two credentials conflict, so that an account cannot have both. An account has at
     /// most one password and one set of recovery codes, and each passkey only once.
     pub fn excludes(&self, other: &Self) -> bool {
@@ -168,8 +159,11 @@ impl CredentialValue {
 /// Whether a login to an account with these credentials needs two factors. Recovery codes only
 /// stand in for a second factor, so they require none.
 pub fn requires_second_factor(credentials: &[Credential]) -> bool {
-    let mut values = credentials.iter().map(|credential| &credential.value);
-    values.any(|value| value.is_second_factor() && value.kind() != CredentialKind::RecoveryCodes)
+    credentials.iter().any(|credential| match &credential.value {
+        CredentialValue::Totp(_) => true,
+        CredentialValue::Passkey(passkey) => passkey.details.is_second_factor,
+        CredentialValue::PasswordHash(_) | CredentialValue::RecoveryCodes(_) => false,
+    })
 }
 
 /// A passkey, as its registration returned it (Web Authentication, Level 3).

@@ -157,7 +157,7 @@ fn account() -> impl Strategy<Value = Account> {
                     create_time: times.0,
                     update_time: times.1,
                     sessions_ended_ms: 0,
-                    has_lost_proof: false,
+                    is_unclaimed: false,
                     secure_time: None,
                 }
             },

@@ -128,7 +128,7 @@ pub(super) fn encode_with_creation_record(account: &Account, creation: Option<pr
         deletion: account.deletion.map(deletion_to_proto),
         merge: account.merge.as_ref().map(merge::merge_to_proto),
         sessions_ended_ms: account.sessions_ended_ms,
-        has_lost_proof: account.has_lost_proof,
+        is_unclaimed: account.is_unclaimed,
         secure_time_ms: account.secure_time.unwrap_or_default().0,
         body: encode_message(&body),
         creation,
@@ -207,7 +207,7 @@ fn decode_body(
         deletion: header.deletion.map(deletion_from_proto),
         merge: header.merge.map(merge::merge_from_proto).transpose()?,
         sessions_ended_ms: header.sessions_ended_ms,
-        has_lost_proof: header.has_lost_proof,
+        is_unclaimed: header.is_unclaimed,
         secure_time: time_unless_zero(header.secure_time_ms),
         create_time: Millis(header.create_time_ms),
         update_time: Millis(header.update_time_ms),
@@ -490,7 +490,7 @@ mod tests {
             create_time: Millis(9),
             update_time: Millis(10),
             sessions_ended_ms: 0,
-            has_lost_proof: false,
+            is_unclaimed: false,
             secure_time: None,
         };
         assert_eq!(hex(&key(&realm, &account.id)), "0000be5a00000007616e6e");
@@ -512,7 +512,7 @@ mod tests {
     }
 
     fn assert_bytes_after_a_takeover(mut secured: Account) {
-        (secured.secure_time, secured.has_lost_proof) = (Some(Millis(11)), true);
+        (secured.secure_time, secured.is_unclaimed) = (Some(Millis(11)), true);
         secured.identifiers[0].origin = IdentifierOrigin {
             is_local: true,
             gain_time: Some(Millis(12)),

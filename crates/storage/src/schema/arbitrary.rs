@@ -71,7 +71,7 @@ pub(super) fn minimal_account(id: &str) -> Account {
         create_time: Millis(1),
         update_time: Millis(1),
         sessions_ended_ms: 0,
-        has_lost_proof: false,
+        is_unclaimed: false,
         secure_time: None,
     }
 }
@@ -211,7 +211,7 @@ pub(super) fn account() -> impl Strategy<Value = Account> {
             create_time,
             update_time,
             sessions_ended_ms: 0,
-            has_lost_proof: false,
+            is_unclaimed: false,
             secure_time: None,
         },
     )

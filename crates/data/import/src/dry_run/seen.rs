@@ -158,7 +158,7 @@ fn account_with_identifier(id: AccountId, identifier: &CanonicalIdentifier) -> A
         create_time: Millis(0),
         update_time: Millis(0),
         sessions_ended_ms: 0,
-        has_lost_proof: false,
+        is_unclaimed: false,
         secure_time: None,
     }
 }

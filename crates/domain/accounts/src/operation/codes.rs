@@ -115,7 +115,7 @@ fn code_may_add_identifier<V: View>(
         return Ok(purpose.adds_identifier());
     }
     Ok(draft.credentials()?.is_empty()
-        && !account.was_proved()
+        && !account.has_verified_identifier()
         && account.secure_time.is_none()
         && !has_imported_way_in(draft, account)?)
 }
@@ -131,8 +131,10 @@ fn require_trusted_code_recipient<V: View>(
     if !purpose.grants_access() || to.verification.is_some() {
         return Ok(());
     }
-    // Imported ways in outlast a first proof, and the import vouches only for its own identifiers.
-    match account.was_proved() || (to.origin.is_local && has_imported_way_in(draft, account)?) {
+    // An import vouches for its own identifiers. Any other is trusted only if its proof will revoke
+    // all other ways in.
+    let is_doubtful = to.origin.is_local && (!account.is_unclaimed || has_imported_way_in(draft, account)?);
+    match account.has_verified_identifier() || is_doubtful {
         true => Err(IDENTIFIER_NOT_FOUND.into()),
         false => Ok(()),
     }
@@ -191,7 +193,8 @@ pub(super) fn redeem_verification_code<V: View>(
     let code = consume_code(draft, &before, redemption)?;
     let mut after = before.clone();
     after.deletion = None;
-    let is_first_proof = code.purpose.grants_access() && !before.was_proved();
+    let adds_address = find_identifier_by_hash(draft.ctx.realm, &before, code.identifier).is_none();
+    let is_first_proof = code.purpose.grants_access() && (before.is_unclaimed || adds_address);
     let list = match is_first_proof && !planted!("first-proof-keeps-stranger") {
         true => revoke_what_came_before_the_proof(draft, &mut after, &code)?,
         false => IdentifierList::of(&before.identifiers),
@@ -226,20 +229,9 @@ fn revoke_what_came_before_the_proof<V: View>(
 ) -> OpResult<IdentifierList, V> {
     reached!("codes.first-proof");
     let realm = draft.ctx.realm;
-    // Nobody has signed up here with an imported address. So its mailbox alone must not remove a
-    // second factor.
-    let is_imported =
-        find_identifier_by_hash(realm, account, code.identifier).is_some_and(|one| !one.origin.is_local);
     let suspects = Suspects {
-        identifier: &|one| {
-            one.origin.is_local
-                && is_way_in(one)
-                && !identifier_matches_hash(realm, &one.canonical, code.identifier)
-        },
-        credential: match is_imported {
-            true => |one| !one.imported && !one.value.is_second_factor(),
-            false => |one| !one.imported,
-        },
+        identifier: &|one| is_way_in(one) && !identifier_matches_hash(realm, &one.canonical, code.identifier),
+        credential: |one| !one.imported,
         collections: &[],
     };
     // Systems with ways in of their own must drop those, too, if a stranger may have used them.
@@ -249,7 +241,7 @@ fn revoke_what_came_before_the_proof<V: View>(
         .is_some();
     if account.identifiers.iter().any(suspects.identifier)
         || draft.credentials()?.iter().any(suspects.credential)
-        || (has_logged_in && !has_imported_way_in(draft, account)?)
+        || has_logged_in
     {
         account.mark_secured(draft.ctx.now);
     }

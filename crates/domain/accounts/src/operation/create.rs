@@ -80,7 +80,7 @@ pub(super) fn build_account<V: View>(
         create_time: now,
         update_time: now,
         sessions_ended_ms: 0,
-        has_lost_proof: false,
+        is_unclaimed: false,
         secure_time: None,
     }
 }

@@ -230,7 +230,7 @@ fn keep_metadata_of_unchanged_fields(found: &Account, after: &mut Account, wante
     after.legal_holds.clone_from(&found.legal_holds);
     after.sessions_ended_ms = found.sessions_ended_ms;
     after.secure_time = found.secure_time;
-    after.has_lost_proof = found.has_lost_proof;
+    after.is_unclaimed = found.is_unclaimed;
     for one in &mut after.identifiers {
         let claim = one.canonical.claim_bytes();
         let Some(old) = found

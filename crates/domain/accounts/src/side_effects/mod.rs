@@ -84,10 +84,7 @@ pub(crate) fn add_account_effects<V: View>(
     after.secure_time = after
         .secure_time
         .max(before.and_then(|before| before.secure_time));
-    // A tombstone says nothing about its person.
-    after.has_lost_proof = !after.has_verified_identifier()
-        && !matches!(after.state(), AccountState::Deleted | AccountState::Merged)
-        && before.is_some_and(Account::was_proved);
+    after.is_unclaimed = origins::is_unclaimed(draft, kind, before, after);
     deadlines::update_deadline_rows(draft, before, after);
     holds::preserve_held_revisions(draft, before, after);
     erasures::add_ledger_entries(draft, before, after)?;

@@ -41,6 +41,21 @@ pub(super) fn record_identifier_origins<V: View>(
     }
 }
 
+/// The new value of [`Account::is_unclaimed`].
+pub(super) fn is_unclaimed<V: View>(
+    draft: &PlanDraft<'_, V>,
+    kind: ChangeKind,
+    before: Option<&Account>,
+    after: &Account,
+) -> bool {
+    let is_unproved = |one: &Identifier| one.origin.is_local && one.verification.is_none();
+    before.map_or(!draft.request.operation.imports(), |before| before.is_unclaimed)
+        && after.identifiers.iter().all(is_unproved)
+        && after.secure_time.is_none()
+        && kind != ChangeKind::Purged
+        && !kind.involves_two_accounts()
+}
+
 /// Whether the identifier, in its `new` state, lets someone in whom its `old` state did not.
 pub(crate) fn grants_more_access(old: &Identifier, new: &Identifier) -> bool {
     (new.verification.is_some() && old.verification.is_none())

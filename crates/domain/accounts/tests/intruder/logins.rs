@@ -278,7 +278,12 @@ impl Game {
         if !purpose.grants_access() {
             return Some(());
         }
-        if before.identifiers.iter().all(|one| one.verification.is_none()) {
+        // An import vouches for the account whose address it has brought.
+        if before
+            .identifiers
+            .iter()
+            .all(|one| one.verification.is_none() && one.origin.is_local)
+        {
             self.note_first_proof(who, slot, to);
         }
         let login = self.begin(who, slot, Some("email_link"), None)?;

@@ -207,7 +207,7 @@ fn read_account(check: &mut Check, message: v1::Account) -> Option<(RealmId, Acc
         create_time: create_time?,
         update_time: update_time?,
         sessions_ended_ms: 0,
-        has_lost_proof: false,
+        is_unclaimed: false,
         secure_time: message
             .secure_time
             .and_then(|at| time::read_timestamp_ms(check, "secure_time", at)),
