@@ -272,7 +272,7 @@ async fn a_restore_ends_the_codes_that_do_more_than_verify() {
     let (moment, _) = super::moments::state(&old).await;
     site.ok(&old, "realm end-sessions default --confirm default")
         .await;
-    assert_eq!(redeem(&old, &codes[0]).await, "");
+    assert_eq!(redeem(&old, &codes[0]).await, "VERIFICATION_CODE_EXPIRED");
     assert!(old.terminate(1, Duration::from_secs(30)).success());
 
     let restore = format!("backup restore place --config new.toml --to-index {moment} --copy");

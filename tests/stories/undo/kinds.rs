@@ -169,7 +169,7 @@ async fn a_ban_that_the_job_has_removed_in_the_same_log_entry_is_a_conflict() {
         account["name"] = json!(api::account_name("ada"));
         json!({ "update": { "account": account, "update_mask": mask, "context": { "actor": actor } } })
     };
-    let changes = [
+    let mut changes = [
         change(
             "support",
             "restrictions",
@@ -177,6 +177,7 @@ async fn a_ban_that_the_job_has_removed_in_the_same_log_entry_is_a_conflict() {
         ),
         change("job", "restrictions,locale", json!({ "locale": "de" })),
     ];
+    changes[1]["update"]["lift_restrictions"] = json!(["fraud"]);
     let client = stage.cluster.client();
     call!(client, batch_change_accounts, { "parent": api::REALM, "changes": changes }).unwrap();
     let output = stage.ends(7, "UNDO --by-actor job --apply").await;

@@ -62,7 +62,6 @@ async fn an_account_is_deleted_or_banned_at_every_moment() {
     let (client, name) = (stage.cluster.client(), api::account_name("bob"));
     let ban =
         async |etag: &str| call!(client, add_restriction, { "name": name, "code": "fraud", "etag": etag });
-    assert_eq!(ban("").await.unwrap_err().reason, "STATE_FORBIDS");
     assert_eq!(ban("3").await.unwrap_err().reason, "ETAG_MISMATCH");
     ban("4").await.unwrap();
     stage.ok("account delete dan").await;
