@@ -40,6 +40,7 @@ fn visit(command: &mut Vec<String>, found: &mut BTreeSet<String>) {
             .split([' ', ',', '=', '['])
             .find(|word| word.starts_with("--"))
             && text.starts_with('-')
+            && first != "-"
         {
             of = [command.join(" "), flag.to_owned()].join(" ").trim().to_owned();
             found.insert(of.clone());
@@ -48,6 +49,8 @@ fn visit(command: &mut Vec<String>, found: &mut BTreeSet<String>) {
             found.insert(of.clone());
             // An argument that has become optional still takes what the required one took.
             found.insert(of.replace('[', "<").replace(']', ">"));
+        } else if let Some(alias) = text.strip_prefix("[alias: ") {
+            found.insert(format!("{} {}", command.join(" "), alias.trim_end_matches(']')));
         } else if let Some(variable) = text.strip_prefix("[env: ") {
             let name = variable.split('=').next().unwrap_or_default();
             found.insert(format!("{of} ${name}"));
