@@ -380,7 +380,12 @@ class TakeoverIT {
                 && realm.grant(victim.id, PASSWORD + "&otp=" + codes.next()).equals("in");
     working(test);
     return () -> {
-      company.holdfast.credentials().setPassword(victim.id, HASH);
+      try {
+        company.holdfast.credentials().setPassword(victim.id, HASH);
+      } catch (HoldfastException refused) {
+        // The next password comes only once the restriction `takeover` is lifted.
+        assertEquals("STATE_FORBIDS", refused.reason());
+      }
       return test.call();
     };
   }
