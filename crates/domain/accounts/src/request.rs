@@ -584,7 +584,7 @@ pub struct Login {
     pub has_own_second_factor: bool,
     /// Why the login needs no second factor: `[a-z][a-z0-9_]{0,62}`.
     pub waiver: Option<String>,
-    /// Whether the login is only history, and lets nobody in.
+    /// Whether the request records a past login, and so grants no access.
     pub is_past: bool,
 }
 

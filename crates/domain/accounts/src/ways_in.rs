@@ -15,7 +15,7 @@ pub(crate) fn end_with_sessions<V: View>(draft: &mut PlanDraft<'_, V>, id: &Acco
     for way in WayIn::all() {
         match way {
             WayIn::Codes if planted!("code-survives-end-of-sessions") => {}
-            // Whoever had a session may have asked for a code.
+            // An intruder may have used a session to request a code.
             WayIn::Codes => invalidate_codes(draft, id, |code| code.purpose != CodePurpose::Verify)?,
             // The new stamp ends them.
             WayIn::Sessions => {}

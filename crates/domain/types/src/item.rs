@@ -53,7 +53,7 @@ pub struct Collection {
     /// Additional rules for sessions.
     #[serde(default)]
     pub session_rules: SessionRules,
-    /// Whether the items let someone into their account, as API tokens do. `None`: nobody has said.
+    /// Whether the items let someone into their account, as API tokens do. `None`: not declared.
     #[serde(default)]
     pub tokens: Option<bool>,
     /// Whether the end of a session is recorded as a login event.
@@ -93,7 +93,7 @@ impl Collection {
         self.tokens == Some(true) && !self.sessions
     }
 
-    /// Whether the items may let someone in, and nobody has said whether they do.
+    /// Whether the items may be tokens, and the rule `tokens` is not declared.
     pub fn is_undecided(&self) -> bool {
         self.tokens.is_none()
             && !self.sessions

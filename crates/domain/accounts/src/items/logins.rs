@@ -22,7 +22,7 @@ use crate::{ItemKey, SessionAction, SessionEndCause, View, item_bytes};
 /// ([`CollectionCounts::logins`]). An account may have more sessions if the collection's item limit
 /// was lowered. They are added when the list has room.
 const EVICTION_CANDIDATES_MAX: usize = 2 * SessionRules::TRACKED_ITEMS_MAX as usize;
-/// The most bytes of sessions that one trim removes, besides its first session.
+/// A trim takes no further session once its sessions have this many bytes.
 const TRIM_BYTES_MAX: u64 = 256 * 1024;
 
 /// A session's place in the order of eviction: the least recently used comes first.

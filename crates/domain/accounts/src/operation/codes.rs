@@ -2,7 +2,7 @@
 //! atomically. `side_effects::codes` handles the changes that invalidate a code early.
 //!
 //! Anyone can sign up with another person's address. So the *first proof* of an account, a code
-//! that grants access while no identifier is verified, revokes what was set up before it.
+//! that grants access to an unclaimed sign-up, revokes what was set up before it.
 
 use holdfast_markers::{planted, reached};
 use holdfast_types::{
@@ -105,7 +105,7 @@ fn read_account_for_code<V: View>(
 }
 
 /// Whether a code with this purpose may target an identifier that the account lacks. A code that
-/// also grants access may only if the account is nobody's yet.
+/// also grants access needs an account without an owner or a credential.
 fn code_may_add_identifier<V: View>(
     draft: &mut PlanDraft<'_, V>,
     account: &Account,

@@ -15,7 +15,7 @@ const GUESSES_MAX: u32 = 10;
 /// The properties. A game ends when it violates one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Property {
-    /// Nobody gets in without each factor that the account requires, nor guesses one at leisure.
+    /// A login needs each factor that the account requires, and guesses are limited.
     EachFactor,
     /// What was ended stays ended, and an intruder who was shut out neither gets in nor changes the
     /// account, unless he steals again.
